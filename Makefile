@@ -81,7 +81,7 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
 
 # All but `ib`, which no test needs, and `local`, which is large and has its own lock.
-EXTRAS = --extra live --extra feeds --extra models --extra lake
+EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra postgres
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv-lock/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \

@@ -20,7 +20,8 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     "strategies": frozenset({"schemas", "agents", "connectors"}),
     "replay": frozenset({"schemas", "agents", "connectors", "strategies"}),
     "streams": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
-    "cli": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "streams"}),
+    "api": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "streams"}),
+    "cli": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "streams", "api"}),
     "research": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "cli"}),
 }
 """The layers: for each package, the other packages of the project that it may import."""

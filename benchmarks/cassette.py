@@ -26,13 +26,13 @@ from quorum.replay.settings import Settings
 from quorum.schemas.book.book import (
     AnalystSettings,
     Book,
-    BudgetSettings,
     ConsensusSettings,
     FeatureSettings,
     Instrument,
     ModelSettings,
     StrategySettings,
 )
+from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.events.verdicts import NOTHING
 
 YEAR_MIN = 525_600

@@ -113,6 +113,7 @@ risk:                                           # percentages are of equity
   max_order_delay_s: 10                         # an entry that would reach the venue later expires
   confirm_above_notional: null                  # a person must confirm larger trades
   confirm_within_s: 300                         # unconfirmed trades lapse after this
+  manual_trades: false                          # accept trades from operators and MCP clients
   may_rise_to: {}                               # highest value per limit for commands; others can only be lowered
   code: null                                    # file with your own risk rules and breakers (docs/own-risk.md)
 

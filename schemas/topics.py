@@ -146,6 +146,8 @@ TOPICS: tuple[Topic, ...] = (
         events=(
             control.BookPaused,
             control.BookResumed,
+            control.TradeRequested,
+            control.TradeWithdrawn,
             control.TradeConfirmed,
             control.TradeDeclined,
             control.TextAccepted,

@@ -18,7 +18,7 @@ from quorum.schemas.events.execution import Side
 NUMERIC_LIMITS = tuple(
     name
     for name in RiskSettings.__struct_fields__
-    if name not in ("order_quantity", "scale_by_conviction", "may_rise_to", "code")
+    if name not in ("order_quantity", "scale_by_conviction", "manual_trades", "may_rise_to", "code")
 )
 """Limits that `RulesChanged` may set."""
 

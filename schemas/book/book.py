@@ -11,8 +11,9 @@ from decimal import Decimal
 from typing import Annotated, Literal, get_args
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import Meta
 
+from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.settings import (
     MANY,
@@ -41,6 +42,7 @@ from quorum.schemas.book.settings import (
     Quantity,
     RuleSetting,
     Seconds,
+    Section,
     Share,
     Step,
     Temperature,
@@ -54,10 +56,6 @@ from quorum.schemas.events.decisions import Mode
 from quorum.schemas.prompts import Prompt
 
 PromptVersion = Literal["v1", "v2"]
-
-
-class Section(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A section of a book. Unknown names are an error."""
 
 
 class Instrument(Section, frozen=True, kw_only=True):
@@ -223,6 +221,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     confirm_above_notional: Money | None = None
     """Larger trades need confirmation by a person."""
     confirm_within_s: Seconds = 300
+    manual_trades: bool = False
+    """Accept trades that an operator or an MCP client requests with `TradeRequested`."""
     may_rise_to: Annotated[dict[str, Money], MANY] = {}
     """Highest value that `RulesChanged` may set, by limit. Limits that are not listed cannot be raised."""
     code: Code | None = None
@@ -316,25 +316,6 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     def concurrent_calls(self) -> int:
         """Number of questions that an outside model is asked at once."""
         return self.max_concurrent if self.is_hosted else 1
-
-
-class Caps(Section, frozen=True, kw_only=True):
-    """Spending limits in USD. Each call is checked at its worst-case cost before it is made. A missing limit is off."""
-
-    per_call_usd: Amount | None = None
-    per_hour_usd: Amount | None = None
-    per_day_usd: Amount | None = None
-    """Limit per UTC day. Hours are clock hours, too."""
-    per_run_usd: Amount | None = None
-    """Limit since the start of the replay or of the gateway process."""
-
-
-class BudgetSettings(Caps, frozen=True, kw_only=True):
-    """Spending limits for all models together, and per model. An alert is raised at 80 % of a limit."""
-
-    per_day_usd: Amount | None = Decimal(10)
-    """Limited by default, so that a forgotten setting cannot cause unlimited costs."""
-    models: dict[str, Caps] = {}
 
 
 class Book(Section, frozen=True, kw_only=True):

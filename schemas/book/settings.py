@@ -10,7 +10,7 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from quorum.schemas.fields import Range
 
@@ -81,3 +81,7 @@ Multiplier = Annotated[Decimal, within(1e-9, 1e9)]
 Capital = Annotated[Decimal, within(_LEAST, 1e15)]
 Amount = Annotated[Decimal, within(0, 1e12)]
 """An amount of money; may be zero."""
+
+
+class Section(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A section of a book. Unknown names are an error."""

@@ -5,7 +5,21 @@ from __future__ import annotations
 from typing import Annotated
 
 from quorum.schemas.base import Event, Record
-from quorum.schemas.fields import BARS, FEW, Blob, Label, Name, Note, PositiveInt, Price, Setting, SettingsText, Time
+from quorum.schemas.events.decisions import Target
+from quorum.schemas.fields import (
+    BARS,
+    FEW,
+    Blob,
+    DecimalSize,
+    Label,
+    Name,
+    Note,
+    PositiveInt,
+    Price,
+    Setting,
+    SettingsText,
+    Time,
+)
 
 
 class Command(Event, frozen=True, kw_only=True):
@@ -27,6 +41,38 @@ class BookPaused(Command, frozen=True, kw_only=True):
 class BookResumed(Command, frozen=True, kw_only=True):
     """Allow new risk again."""
 
+    reason: Note = ""
+
+
+class TradeRequested(Command, frozen=True, kw_only=True):
+    """Open, reverse or close a position by hand. Needs `risk.manual_trades`.
+
+    The answer is an `AlertRaised` whose `refuses` is this id, or a `TradeProposed` and risk's decisions on it, whose
+    `request` is this id. A position cannot be added to or closed in part, so `flat` takes no quantity and no prices.
+    """
+
+    instrument: Name
+    target: Target
+    max_quantity: DecimalSize | None = None
+    """The entry has the book's full order size, but no more than this."""
+    limit_price: Price | None = None
+    stop_price: Price | None = None
+    """Required for an entry unless the book sets `strategy.stop_atr`. If both are set, the nearer stop counts."""
+    target_price: Price | None = None
+    reason: Note = ""
+    needs_confirmation: bool = False
+    """Nothing changes until a person sends `TradeConfirmed`, however small the trade is."""
+
+
+class TradeWithdrawn(Command, frozen=True, kw_only=True):
+    """Take back a `TradeRequested` that awaits confirmation, or cancel what is left of its entry.
+
+    The answer is a `TradeRejected`, a `CancelRequested`, or an `AlertRaised` that refuses this command. Exits, and the
+    stop and target of what has filled, are not canceled.
+    """
+
+    request: Name
+    """Id of the `TradeRequested`."""
     reason: Note = ""
 
 

@@ -171,7 +171,7 @@ class RuleFailed(Event, frozen=True, kw_only=True):
 
 
 class TradeProposed(Event, frozen=True, kw_only=True):
-    """The strategy wants a position. `reason` explains why; `consensus` is the id of the vote behind it."""
+    """The strategy or an operator wants a position. `reason` explains why; `consensus` is the id of its vote."""
 
     instrument: Name
     mode: Mode
@@ -192,6 +192,10 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     """Worst price at which to enter, if the rule set one."""
     fraction: Share | None = None
     """Part of the full size that the rule wants; null for all of it."""
+    request: Label = ""
+    """Id of the `TradeRequested`, if the trade is manual. The next two fields come from it."""
+    max_quantity: DecimalSize | None = None
+    needs_confirmation: bool = False
 
 
 class Clamp(Record, frozen=True, kw_only=True):
@@ -230,6 +234,8 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """Set on entries, like `expires_at`. See `OrderRequested`."""
     expires_at: TimeOrZero = 0
     limit_price: DecimalLevel | None = None
+    request: Label = ""
+    """Id of the `TradeRequested`, if the trade is manual."""
 
 
 class TradeRejected(Event, frozen=True, kw_only=True):
@@ -244,6 +250,8 @@ class TradeRejected(Event, frozen=True, kw_only=True):
     limit: Label = ""
     limit_value: Label = ""
     value: Label = ""
+    request: Label = ""
+    """Id of the `TradeRequested`, if the trade is manual."""
 
 
 class BreakerTripped(Event, frozen=True, kw_only=True):
@@ -269,7 +277,7 @@ class BreakerReset(Event, frozen=True, kw_only=True):
 
 
 class ConfirmationRequested(Event, frozen=True, kw_only=True):
-    """The trade is too large to place without approval. A person must confirm it before `expires_at`."""
+    """A person must confirm this trade before `expires_at`, because it is large or its request says so."""
 
     instrument: Name
     proposal: Name
@@ -277,3 +285,9 @@ class ConfirmationRequested(Event, frozen=True, kw_only=True):
     quantity: DecimalSize
     notional: Notional
     expires_at: Time
+    request: Label = ""
+    """Id of the `TradeRequested`, if the trade is manual."""
+    target: Target | None = None
+    """Set for a manual trade. If it is `flat`, then `side`, `quantity` and `notional` are those of the exit."""
+    closes: DecimalSize | None = None
+    """Quantity of the present position that a manual trade closes once it is confirmed."""

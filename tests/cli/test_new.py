@@ -17,7 +17,8 @@ from quorum.cli.book import new
 from quorum.cli.book.files import load_book
 from quorum.cli.book.fitting import Fitted, Traded
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.book import Book, Section
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
 from tests.cli.commands import quorum

@@ -24,6 +24,8 @@ from quorum.schemas.events.control import (
     TextRejected,
     TradeConfirmed,
     TradeDeclined,
+    TradeRequested,
+    TradeWithdrawn,
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
@@ -73,6 +75,8 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (KillSwitchPulled, ORDER),
     (TradeConfirmed, ORDER | {"confirmation": "c"}),
     (TradeDeclined, ORDER | {"confirmation": "c"}),
+    (TradeRequested, ORDER | {"instrument": BTC, "target": "flat"}),
+    (TradeWithdrawn, ORDER | {"request": "r"}),
     (TextAccepted, ORDER | {"text": "t"}),
     (TextRejected, ORDER | {"text": "t"}),
     (RulesChanged, ORDER | {"changes": {"no_such_limit": 1.0}}),

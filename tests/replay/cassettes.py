@@ -19,13 +19,13 @@ from quorum.replay.settings import Reached, Settings
 from quorum.schemas.book.book import (
     AnalystSettings,
     Book,
-    BudgetSettings,
     ConsensusSettings,
     FeatureSettings,
     Instrument,
     ModelSettings,
     StrategySettings,
 )
+from quorum.schemas.book.budget import BudgetSettings
 from tests.replay.archives import BTC, archive, bar
 
 MODELS = ("one", "two")

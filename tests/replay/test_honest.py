@@ -26,7 +26,7 @@ from quorum.replay.log import JOURNAL
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.book.book import BudgetSettings
+from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.codec import decode, encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.execution import OrderFilled

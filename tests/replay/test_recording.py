@@ -21,7 +21,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.report.results import Summary
 from quorum.replay.rundir import RunDir
 from quorum.replay.sweep import SharedData, Sources, ask_models, book_with, settings_of
-from quorum.schemas.book.book import BudgetSettings, Caps
+from quorum.schemas.book.budget import BudgetSettings, Caps
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.verdicts import (
     ModelCallEnded,

@@ -33,7 +33,8 @@ NUMBERS = {
     "price": """
         TradeTicked.price QuoteTicked.bid QuoteTicked.ask BarClosed.open BarClosed.high BarClosed.low BarClosed.close
         VerdictGiven.stop_price VerdictGiven.target_price ConsensusReached.stop_price ConsensusReached.target_price
-        TradeProposed.price PricePart.close PastBar.high PastBar.low PastBar.close""",
+        TradeProposed.price PricePart.close PastBar.high PastBar.low PastBar.close
+        TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
     "price paid": "OrderFilled.price TradeApproved.price",
     "level": """
         OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
@@ -42,7 +43,7 @@ NUMBERS = {
         TradeApproved.target_distance""",
     "size": """
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity
-        ConfirmationRequested.quantity""",
+        ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": "QuoteTicked.bid_size QuoteTicked.ask_size BarClosed.volume OrderFilled.leaves_quantity",
     "notional": "ConfirmationRequested.notional OrderRequested.max_notional TradeApproved.max_notional",
     "amount": """
@@ -138,7 +139,8 @@ MULTILINE = {
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
         TradeDeclined.reason KillSwitchPulled.reason NewsFlagged.claim NewsFlagged.excerpt TradeProposed.reason
         TradeRejected.reason TextAccepted.reason TextRejected.reason RecordRefused.reason
-        BookChangeRequested.reason BookRetirementRequested.reason BookChangeRefused.reason Vote.ignored""",
+        BookChangeRequested.reason BookRetirementRequested.reason BookChangeRefused.reason Vote.ignored
+        TradeRequested.reason TradeWithdrawn.reason""",
 }
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
@@ -164,7 +166,10 @@ MAY_BE_EMPTY = """
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error
     RecordRefused.reason InstructionPart.text TextPart.source TextPart.text BookChangeRequested.reason
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version
-    SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256"""
+    SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256
+    TradeRequested.reason TradeRequested.deployment TradeRequested.signature
+    TradeWithdrawn.reason TradeWithdrawn.deployment TradeWithdrawn.signature
+    TradeProposed.request TradeApproved.request TradeRejected.request ConfirmationRequested.request"""
 
 
 def fields_of(*kinds: type) -> list[str]:

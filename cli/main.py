@@ -11,6 +11,7 @@ from typing import NoReturn
 
 import typer
 
+from quorum.cli import serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, schema, sql
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
@@ -39,6 +40,8 @@ record.register(app)
 sweep.register(app)
 compare.register(app)
 why.register(app)
+serve.register(app)
+tokens.register(app)
 dataset.register(app)
 importing.register(app)
 backfill.register(app)
@@ -70,12 +73,16 @@ EXTRAS = {
     "ccxt": "feeds",
     "confluent_kafka": "live",
     "duckdb": "lake",
+    "fastapi": "web",
     "faust": "live",
     "feedparser": "feeds",
     "mode": "live",
     "openai": "models",
     "prometheus_client": "live",
+    "starlette": "web",
+    "uvicorn": "web",
     "watchfiles": "feeds",
+    "websockets": "web",
 }
 """Module to the extra that installs it."""
 _UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)

@@ -58,8 +58,9 @@ def pytest_sessionfinish() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Keep fixtures that outlive a test away from the user's own cache and folder of trusted code."""
+    """Keep fixtures that outlive a test away from the user's own cache, tokens and folder of trusted code."""
     os.environ["QUORUM_TRUST_DIR"] = str(tmp_path_factory.mktemp("trusted"))
+    os.environ["QUORUM_TOKEN_DIR"] = str(tmp_path_factory.mktemp("tokens"))
     os.environ["QUORUM_CACHE_DIR"] = str(tmp_path_factory.mktemp("cache"))
 
 

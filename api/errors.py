@@ -1,0 +1,53 @@
+"""Turns errors into `{"detail": sentence}`, without the server's paths."""
+
+from __future__ import annotations
+
+import re
+from http import HTTPStatus
+
+import msgspec
+from fastapi import FastAPI
+from fastapi.exceptions import RequestValidationError
+from starlette.requests import HTTPConnection
+
+from quorum.api.sources import Sources
+from quorum.api.wire import Json
+from quorum.schemas.errors import KafkaError, NotFoundError, QuorumError
+
+MAX_DETAIL = 1_000
+_FOLDERS = re.compile(r"(?<![^\s'\"`(=])(?!/api/)(?:~|\.{1,2})?/(?:[^\s/'\"`]+/)+")
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """Why a request failed."""
+
+    detail: str
+
+
+def without_paths(sentence: str, sources: Sources) -> str:
+    """Return a message with each run's folder replaced by its id, and other paths by their last part."""
+    runs = {str(source.folder): source.id for source in sources.all() if "/" in str(source.folder)}
+    for folder in sorted(runs, key=len, reverse=True):
+        sentence = sentence.replace(folder, runs[folder])
+    return _FOLDERS.sub("", sentence)
+
+
+def handle_errors(app: FastAPI) -> None:
+    """Answer the errors that a user can fix with one sentence."""
+    app.exception_handler(QuorumError)(_refused)
+    app.exception_handler(RequestValidationError)(_invalid)
+
+
+async def _refused(request: HTTPConnection, error: QuorumError) -> Json:
+    statuses = {NotFoundError: HTTPStatus.NOT_FOUND, KafkaError: HTTPStatus.SERVICE_UNAVAILABLE}
+    status = next((status for kind, status in statuses.items() if isinstance(error, kind)), HTTPStatus.BAD_REQUEST)
+    return _problem(without_paths(str(error), request.app.state.sources), status)
+
+
+async def _invalid(_: HTTPConnection, error: RequestValidationError) -> Json:
+    first = error.errors()[0]
+    return _problem(f"{'.'.join(map(str, first['loc']))}: {first['msg']}", HTTPStatus.UNPROCESSABLE_ENTITY)
+
+
+def _problem(sentence: str, status: int) -> Json:
+    return Json(Problem(sentence[:MAX_DETAIL].encode(errors="replace").decode()), status)  # may quote a lone surrogate

@@ -1,0 +1,44 @@
+"""Builds the OpenAPI document: FastAPI describes the requests, msgspec the responses."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from fastapi import FastAPI
+from fastapi.openapi.utils import get_openapi
+
+from quorum.api.errors import Problem
+from quorum.api.wire import RETURNED
+
+DESCRIPTION = """\
+Reads the logs of finished runs and live books, and sends commands to live books.
+
+Times are integers: nanoseconds since 1970, UTC. Money is a decimal string. `seq` is a position in a book's journal.
+Programs send a bearer token from `quorum token new`. This page uses your login, and its commands are real.
+"""
+
+
+def document(app: FastAPI) -> dict[str, Any]:
+    """Return the OpenAPI document of the application's routes."""
+    described = get_openapi(title="Quorum", version="1", description=DESCRIPTION, routes=app.routes)
+    (*returned, problem), structs = msgspec.json.schema_components(
+        [*RETURNED, Problem], ref_template="#/components/schemas/{name}"
+    )
+    if event := structs.get("Event"):  # stands for any of its subclasses
+        event["properties"]["type"] = {"type": "string", "description": "docs/events.md lists each type's fields."}
+        event.pop("additionalProperties", None)
+    for operation in (operation for path in described["paths"].values() for operation in path.values()):
+        responses = operation["responses"]
+        responses.pop("422", None)
+        if (index := operation.pop("x-returns", None)) is not None:
+            for response in (response for status, response in responses.items() if status.startswith("2")):
+                response.setdefault("content", {})["application/json"] = {"schema": returned[index]}
+        for status, meaning in {"4XX": "The request was refused.", "503": "Kafka does not answer."}.items():
+            responses[status] = {"description": meaning, "content": {"application/json": {"schema": problem}}}
+    requests = described.get("components", {}).get("schemas", {})
+    described["components"] = {
+        "schemas": {name: each for name, each in requests.items() if not name.endswith("ValidationError")} | structs,
+        "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+    }
+    return described | {"security": [{"token": []}]}

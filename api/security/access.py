@@ -1,0 +1,61 @@
+"""The rules of one server: the names it answers to, the scopes it grants, and its limits."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+from quorum.api.security.credentials import SCOPES, Credentials, Scope
+from quorum.schemas.errors import QuorumError
+
+LOOPBACK = frozenset({"localhost", "127.0.0.1", "[::1]"})
+HOST = re.compile(r"(?P<name>[a-z0-9._-]+|\[[0-9a-f:]+\])(?::(?P<port>[0-9]{1,5}))?")
+
+
+@dataclass(frozen=True)
+class Rate:
+    """A limit on the requests of one credential."""
+
+    per_s: float
+    burst: int
+
+
+@dataclass(frozen=True)
+class Access:
+    """Who may use a server, and how much."""
+
+    credentials: Credentials
+    origins: tuple[str, ...] = ()
+    """Addresses besides loopback at which clients reach the server, as `origin_of` returns them."""
+    scopes: frozenset[Scope] = SCOPES
+    """No credential gets more than these."""
+    reads: Rate = Rate(300, 3_000)
+    """A dragged slider makes up to three requests in each of 60 frames per second."""
+    writes: Rate = Rate(10, 200)
+    max_open: int = 1_000
+    """Unfinished requests and streams of one credential."""
+    max_body_bytes: int = 65_536
+    request_timeout_s: int = 10
+    """Time for a request's headers to arrive, and again for its body."""
+
+    def allows_host(self, host: str) -> bool:
+        """Return whether a Host header names this server. Any port will do: tunnels and containers change it."""
+        name = _name(host)
+        return name in LOOPBACK or any(name == _name(origin.partition("://")[2]) for origin in self.origins)
+
+    def allows_origin(self, origin: str, host: str) -> bool:
+        """Return whether an Origin header names this server's own pages. Another port is another program."""
+        return origin in self.origins or (_name(host) in LOOPBACK and origin == f"http://{host}")
+
+
+def origin_of(url: str) -> str:
+    """Return a URL as browsers write it in an Origin header. Raises QuorumError if it has a path or no scheme."""
+    scheme, _, host = url.lower().removesuffix("/").partition("://")
+    if scheme not in ("http", "https") or not _name(host):
+        raise QuorumError(f"{url!r} is not the address of a server; write it like https://quorum.example.com")
+    return f"{scheme}://{host.removesuffix(':443' if scheme == 'https' else ':80')}"
+
+
+def _name(host: str) -> str:
+    found = HOST.fullmatch(host.lower())
+    return found["name"] if found else ""

@@ -1,0 +1,72 @@
+"""`quorum serve`: the web UI and the API, for finished runs and live books."""
+
+from __future__ import annotations
+
+import getpass
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from quorum.schemas.errors import QuorumError
+
+PORT = 8600
+DEFAULT_RUNS = Path("out")
+
+
+def register(app: typer.Typer) -> None:
+    """Add the command."""
+    app.command("serve")(serve)
+
+
+def serve(
+    runs: Annotated[
+        list[Path] | None,
+        typer.Argument(metavar="[RUNS]...", help="Run folders, or folders that contain runs; default: out."),
+    ] = None,
+    live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
+    history: Annotated[int, typer.Option(min=1, metavar="HOURS", help="How far back to read live books.")] = 24,
+    read_only: Annotated[bool, typer.Option("--read-only", help="Refuse commands, orders and what-ifs.")] = False,
+    host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1",
+    port: Annotated[int, typer.Option(min=0, max=65_535, help="Port to listen on; 0 takes a free one.")] = PORT,
+    url: Annotated[
+        list[str] | None, typer.Option(help="Address that browsers use, such as a TLS proxy's; repeatable.")
+    ] = None,
+) -> None:
+    """Explore runs and live books in a browser, and serve the API.
+
+    Prints a link that logs one browser in. `quorum token link` prints another, and `quorum token new` a token for a
+    program. The API is described at /docs.
+
+    Example: quorum serve out/demo/run
+
+    Example: quorum serve --live --url https://quorum.example.com
+    """
+    from quorum.api.app import create_app
+    from quorum.api.security.access import LOOPBACK, Access, origin_of
+    from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials
+    from quorum.api.server import listen, server_of
+    from quorum.api.sources import Sources
+    from quorum.cli.cluster import cluster
+
+    if not runs and not live and not DEFAULT_RUNS.is_dir():
+        raise QuorumError("there is nothing to serve; name a run folder, add --live, or run `quorum demo` first")
+    name = f"[{host}]" if ":" in host else host
+    if name not in LOOPBACK and not url:
+        raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
+    access = Access(Credentials(), tuple(map(origin_of, url or ())), READ_ONLY if read_only else SCOPES)
+    sources = Sources(runs or ([] if live else [DEFAULT_RUNS]), cluster() if live else None, history * 3_600)
+    with listen(host, port) as listener:
+        address = access.origins[0] if access.origins else f"http://{name}:{listener.getsockname()[1]}"
+        if name not in LOOPBACK:
+            sys.stderr.write(f"quorum: traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it\n")
+        user = getpass.getuser()
+        if sys.stdout.isatty():
+            link = access.credentials.link(address, user, access.scopes, signs_as=user)
+            sys.stdout.write(f"Open {link}\nThe link works once. Ctrl-C stops the server. For another link, run: ")
+        else:  # whoever reads the log could use the link
+            sys.stdout.write(f"Serving {address}\nTo log in, run: ")
+        sys.stdout.write(f"quorum token link --url {address}\n")
+        sys.stdout.flush()
+        server_of(create_app(sources, access), access).run([listener])

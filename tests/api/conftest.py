@@ -1,0 +1,40 @@
+"""A small run and a server for it. Tests of live books are in tests/integration: see served.py there."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx2
+import pytest
+
+from tests.api.serving import Server, serving
+
+
+@pytest.fixture(scope="session")
+def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder of a week of the demo. Tests must not change it."""
+    out = tmp_path_factory.mktemp("served") / "demo"
+    command = [sys.executable, "-m", "quorum.cli", "demo", "--days", "7", "--fake-news", "--out", str(out)]
+    subprocess.run(command, check=True, capture_output=True)  # a new process need not compile the rules
+    return out / "run"
+
+
+@pytest.fixture(scope="module")
+def server(run: Path) -> Iterator[Server]:
+    with serving(run) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def book(server: Server) -> str:
+    """The id of the served run."""
+    return server.sources.all()[0].id
+
+
+@pytest.fixture(scope="module")
+def client(server: Server) -> httpx2.Client:
+    """A program that may read and replay."""
+    return server.client("replay")

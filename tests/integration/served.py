@@ -1,0 +1,21 @@
+"""A live book on a real Kafka, with a server that follows it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from quorum.schemas.book.book import Book
+from quorum.streams.kafka.settings import Kafka
+from tests.api.serving import Server, serving
+from tests.integration.test_status import BOOK, deciding, sequencing, wait_for_leaders
+from tests.patience import wait_for
+
+
+@contextmanager
+def serving_live(kafka: Kafka, book: Book = BOOK) -> Iterator[Server]:
+    """Run a book's sequencer and desk, but no executor, and serve it as `live:NAME`."""
+    wait_for_leaders(kafka)
+    with sequencing(kafka, book), deciding(kafka, book), serving(kafka=kafka) as server:
+        wait_for(lambda: any(source.name == book.name for source in server.sources.all()))
+        yield server

@@ -7,8 +7,10 @@ from contextlib import asynccontextmanager
 
 from fastapi import FastAPI
 
+from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
-from quorum.api.routes import me, stream
+from quorum.api.reference import openapi
+from quorum.api.routes import commands, me, stream
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
@@ -16,7 +18,9 @@ from quorum.api.sources import Sources
 
 ROUTERS = (
     login.router,
+    openapi.router,
     me.router,
+    commands.router,
     stream.router,
 )
 """Each router has its own prefix, such as /api/v1, and may have its own lifespan."""
@@ -36,9 +40,9 @@ def create_app(sources: Sources, access: Access) -> FastAPI:
         redirect_slashes=False,
         generate_unique_id_function=lambda route: route.name,
     )
-    app.state.sources, app.state.access = sources, access
+    app.state.sources, app.state.access, app.state.commander = sources, access, Commander(sources)
     for router in ROUTERS:
         app.include_router(router)
     handle_errors(app)
-    app.add_middleware(Guard, access=access, public=login.PUBLIC)
+    app.add_middleware(Guard, access=access, public=login.PUBLIC, is_urgent=commands.is_command)
     return app

@@ -12,7 +12,7 @@ from starlette.responses import JSONResponse
 from quorum.api.sources import Sources
 
 RETURNED: list[object] = []
-"""The types that routes return. FastAPI cannot describe them, so `openapi.py` does."""
+"""The types that routes return. FastAPI cannot describe them, so `reference/openapi.py` does."""
 _encoder = msgspec.json.Encoder(decimal_format="string", order="deterministic")
 
 

@@ -79,6 +79,7 @@ EXTRAS = {
     "mode": "live",
     "openai": "models",
     "prometheus_client": "live",
+    "pydantic": "web",
     "starlette": "web",
     "uvicorn": "web",
     "watchfiles": "feeds",

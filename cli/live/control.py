@@ -94,6 +94,7 @@ def kill(
 def confirm(
     book: Annotated[str, BOOK],
     confirmation: Annotated[str, ID] = "",
+    reason: Annotated[str, REASON] = "",
     operator: Annotated[str, OPERATOR] = "",
     wait_s: Annotated[float, WAIT] = 10.0,
 ) -> None:
@@ -102,7 +103,7 @@ def confirm(
 
     asked = _open(book, confirmation)
     if asked:
-        send(TradeConfirmed(**envelope(book, "confirm", operator), confirmation=asked), wait_s)
+        send(TradeConfirmed(**envelope(book, "confirm", operator), confirmation=asked, reason=reason), wait_s)
 
 
 @commands.command("decline")
@@ -157,30 +158,12 @@ def send(event: Command, wait_s: float) -> None:
     from quorum.streams.ops.commands import command
 
     done = command(cluster(), event, wait_s)
-    kind, book = type(event).__name__, event.key
-    entry = f"{kind} is journal entry {done.seq:,} of {book}"
-    if done.refused:
-        raise QuorumError(f"{kind} for {book} was refused: {done.refused}")
-    if not done.seq:
-        _unfinished(
-            NOT_YET,
-            f"{kind} for {book} was sent (id {event.id}), but was not in the journal after {wait_s:g} s; it takes "
-            "effect once a sequencer runs: check `quorum status`",
-        )
-    if not done.is_processed:
-        why = f"has stopped ({done.stopped})" if done.stopped else f"is at entry {done.taken_seq:,} after {wait_s:g} s"
-        _unfinished(
-            NOT_TAKEN, f"{entry}, but its desk {why}: nothing has changed yet; if it is urgent, act at the venue"
-        )
-    if done.left:
-        _unfinished(
-            NOT_CLOSED,
-            f"{entry} and was processed, but still open after {wait_s:g} s: {', '.join(done.left)}; watch "
-            "`quorum status`, and close what remains at the venue",
-        )
-    sys.stdout.write(
-        f"{entry}, and {'all orders and positions are closed' if kind == 'KillSwitchPulled' else 'in effect'}\n"
-    )
+    sentence = done.sentence(event, wait_s)
+    if done.status == "refused":
+        raise QuorumError(sentence)
+    if done.status != "done":
+        _unfinished({"sent": NOT_YET, "journaled": NOT_TAKEN, "closing": NOT_CLOSED}[done.status], sentence)
+    sys.stdout.write(f"{sentence}\n")
 
 
 def _unfinished(code: int, message: str) -> NoReturn:

@@ -81,6 +81,7 @@ class TradeConfirmed(Command, frozen=True, kw_only=True):
 
     confirmation: Name
     """Id of the `ConfirmationRequested`."""
+    reason: Note = ""
 
 
 class TradeDeclined(Command, frozen=True, kw_only=True):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from decimal import Decimal
+from itertools import islice
+from typing import TypeVar
 
 import msgspec
 from confluent_kafka import Consumer, TopicPartition
@@ -14,7 +16,15 @@ from quorum.schemas.checks import check
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
-from quorum.schemas.events.control import Command, KillSwitchPulled
+from quorum.schemas.events.control import (
+    Command,
+    KillSwitchPulled,
+    TextAccepted,
+    TextRejected,
+    TradeConfirmed,
+    TradeDeclined,
+)
+from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
@@ -22,43 +32,28 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_first, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PROGRESS, unpack
+from quorum.streams.kafka.wire import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PROGRESS, unpack
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.operators import signed
+from quorum.streams.ops.outcome import Outcome
 from quorum.streams.ops.overview import NEWEST, Watcher
 
+E = TypeVar("E", bound=Event)
 POLL_S = 0.2
+MAX_ANSWER_BLOCKS = 4
+"""Number of blocks, about 8,800 offsets, searched for the answer to a command."""
 PORTFOLIO = TOPIC_OF[PositionChanged]
 ALERTS = TOPIC_OF[AlertRaised]
 FOLLOWED = {topic: NEWEST[topic] for topic in (PROGRESS, ORDERS, FILLS, ALERTS)}
 
 
-class Outcome(msgspec.Struct, frozen=True):
-    """Progress of a command."""
-
-    seq: int = 0
-    """Its journal entry; 0 if no sequencer has processed it."""
-    refused: str = ""
-    taken_seq: int = 0
-    """Last journal entry that the desk has processed."""
-    stopped: str = ""
-    """Why the desk processes no entries; empty if it does."""
-    left: tuple[str, ...] = ()
-    """Positions and orders that the kill switch has not yet closed or canceled."""
-
-    @property
-    def is_processed(self) -> bool:
-        """Return whether the desk has processed the command."""
-        return 0 < self.seq <= self.taken_seq
-
-
-def command(kafka: Kafka, unsigned: Command, wait_s: float) -> Outcome:
+def command(kafka: Kafka, unsigned: Command, wait_s: float, *, sign: bool = True) -> Outcome:
     """Sign a command for the book `given.key`, send it, and wait up to `wait_s` for its effect.
 
     A sent command remains valid: a sequencer that starts later reads it. Raises RefusedError for an invalid command,
-    and KafkaError if the cluster does not accept it.
+    and KafkaError if the cluster does not accept it. Without `sign`, no key on this machine is used.
     """
-    event = signed(unsigned, kafka)
+    event = signed(unsigned, kafka) if sign else unsigned
     check(event, event.observed_at)
     until = time.monotonic() + wait_s
     partition = partition_of(event.key)
@@ -73,11 +68,11 @@ def command(kafka: Kafka, unsigned: Command, wait_s: float) -> Outcome:
     for topic, value in _records(kafka, starts, until):
         found = _in_journal(value, event.id) if topic == kafka.name(JOURNAL) else _refusal(value, event.id)
         if found is not None:
-            return found if found.refused else _wait_for_effect(kafka, event, found.seq, until)
+            return found if found.refused else wait_for_effect(kafka, event, found.seq, until)
     return Outcome()
 
 
-def _wait_for_effect(kafka: Kafka, event: Command, seq: int, until: float) -> Outcome:
+def wait_for_effect(kafka: Kafka, event: Command, seq: int, until: float) -> Outcome:
     """Follow the book until the command, its journal entry `seq`, has taken effect or the time is up."""
     with Watcher(kafka, FOLLOWED) as watcher:
         while True:
@@ -87,22 +82,35 @@ def _wait_for_effect(kafka: Kafka, event: Command, seq: int, until: float) -> Ou
                 outcome = msgspec.structs.replace(outcome, left=_remaining(kafka, view))
             if (outcome.is_processed and not outcome.left) or time.monotonic() >= until:
                 return msgspec.structs.replace(
-                    outcome, refused=_desk_refusal(kafka, event) if outcome.is_processed else ""
+                    outcome, refused=_desk_refusal(kafka, event, seq) if outcome.is_processed else ""
                 )
             watcher.follow(POLL_S)
 
 
-def _desk_refusal(kafka: Kafka, event: Command) -> str:
-    """Return why a desk has refused a command; empty if it has not."""
-    for message in next(newest_first(kafka, ALERTS, 0), []):
-        alert = read_own(message.value(), AlertRaised)
-        if alert is not None and alert.refuses == event.id:
+def _desk_refusal(kafka: Kafka, event: Command, seq: int) -> str:
+    """Return why a command that the desk has processed had no effect; empty if it had."""
+    for alert in _answers(kafka, AlertRaised, event, seq):
+        if alert.refuses or isinstance(event, TextAccepted | TextRejected):  # these alert only if they come too late
             return alert.text
-    for message in next(newest_first(kafka, BOOKS, partition_of(event.key)), []):
-        answer = read_own(message.value(), BookChangeRefused)
-        if answer is not None and answer.cause == event.id:
-            return answer.reason
-    return ""
+    if isinstance(event, TradeConfirmed | TradeDeclined):
+        rejected = next(_answers(kafka, TradeRejected, event, seq), None)
+        if isinstance(event, TradeConfirmed):
+            return "" if rejected is None else f"risk no longer allows the trade: {rejected.reason}"
+        if rejected is None:
+            return f"confirmation {event.confirmation} is not open: it was answered, has lapsed, or is unknown"
+    return next((answer.reason for answer in _answers(kafka, BookChangeRefused, event, seq)), "")
+
+
+def _answers(kafka: Kafka, kind: type[E], event: Command, seq: int) -> Iterator[E]:
+    """Yield the events of a type that a command has caused. `seq` is its journal entry."""
+    topic = TOPIC_OF[kind]
+    blocks = newest_first(kafka, topic, 0 if topic == ALERTS else partition_of(event.key))
+    for block in islice(blocks, MAX_ANSWER_BLOCKS):
+        events = (read_own(message.value(), Event) for message in block)
+        own = [each for each in events if each is not None and each.book == event.key]
+        yield from (each for each in own if isinstance(each, kind) and (each.cause, each.seq) == (event.id, seq))
+        if any(0 < each.seq < seq for each in own):
+            return
 
 
 def _remaining(kafka: Kafka, view: BookView) -> tuple[str, ...]:

@@ -6,11 +6,12 @@ import json
 import re
 import time
 from decimal import Decimal
+from typing import TypeVar
 
 import msgspec
 import pytest
 
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TextAccepted, TextRejected, TradeDeclined
@@ -24,6 +25,8 @@ from tests.cli.commands import CommandResult, quorum
 from tests.integration.test_status import BOOK, PARTITION, deciding, patiently, sequencing, wait_for_leaders
 from tests.schemas.samples import full
 
+E = TypeVar("E", bound=Event)
+
 
 @pytest.fixture(autouse=True)
 def _environment(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -34,8 +37,13 @@ def _environment(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def entry(kafka: Kafka, seq: int) -> object:
     """Return an entry of the book's journal."""
+    return next(event for event in entries(kafka, Event) if event.seq == seq)
+
+
+def entries(kafka: Kafka, kind: type[E]) -> list[E]:
+    """Return the entries of a type in the book's journal."""
     frames = (message.value() or b"" for message in read_back(kafka, JOURNAL, PARTITION, 0))
-    return next(event for frame in frames for event in map(decode_own, unpack(frame)) if event.seq == seq)
+    return [event for frame in frames for event in map(decode_own, unpack(frame)) if isinstance(event, kind)]
 
 
 def reported_seq(ended: CommandResult) -> int:
@@ -162,10 +170,10 @@ def test_pending_trades_are_listed_and_answered_by_id_prefix(kafka: Kafka) -> No
     assert [line.split()[0] for line in listed.out.splitlines()] == ["aa1", "bb2"]
     with sequencing(kafka), deciding(kafka):
         confirmed = patiently("control", "confirm", "btc", "aa")
-        declined = entry(kafka, reported_seq(patiently("control", "decline", "btc", "bb2", "--reason", "too large")))
+        assert "bb2 is not open" in patiently("control", "decline", "btc", "bb2", "--reason", "too large").err
     assert confirmed.code == 2
     assert "confirmation aa1 came too late or is unknown" in confirmed.err, "this desk has not asked for it"
-    assert isinstance(declined, TradeDeclined)
+    [declined] = entries(kafka, TradeDeclined)
     assert (declined.confirmation, declined.reason) == ("bb2", "too large")
     assert quorum("control", "confirm", "btc").out == "no trade of btc is waiting for approval\n"
 
@@ -192,11 +200,11 @@ def test_flagged_texts_are_listed_and_reviewed_by_id_prefix(kafka: Kafka) -> Non
     assert [line.split()[0] for line in listed.out.splitlines()] == ["tweet-1", "tweet-22"]
     assert "2 waiting texts of btc begin with 'tweet'" in quorum("review", "accept", "btc", "tweet").err
     with sequencing(kafka), deciding(kafka):
-        accepted = entry(kafka, reported_seq(patiently("review", "accept", "btc", "tweet-1", "--operator", "ann")))
-        rejected = entry(kafka, reported_seq(patiently("review", "reject", "btc", "tweet-2", "--reason", "a hoax")))
-    assert isinstance(accepted, TextAccepted)
+        # This desk has not flagged them.
+        assert "does not wait" in patiently("review", "accept", "btc", "tweet-1", "--operator", "ann").err
+        assert "does not wait" in patiently("review", "reject", "btc", "tweet-2", "--reason", "a hoax").err
+    [accepted], [rejected] = entries(kafka, TextAccepted), entries(kafka, TextRejected)
     assert (accepted.operator, accepted.text) == ("ann", "tweet-1")
-    assert isinstance(rejected, TextRejected)
     assert (rejected.text, rejected.reason) == ("tweet-22", "a hoax")
     assert quorum("review", "list", "btc").out == "no text of btc is waiting for review\n"
     assert "no waiting text of btc begins with 'news-3'" in quorum("review", "accept", "btc", "news-3").err

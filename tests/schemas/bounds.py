@@ -138,6 +138,7 @@ MULTILINE = {
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
         TradeDeclined.reason KillSwitchPulled.reason NewsFlagged.claim NewsFlagged.excerpt TradeProposed.reason
+        TradeConfirmed.reason
         TradeRejected.reason TextAccepted.reason TextRejected.reason RecordRefused.reason
         BookChangeRequested.reason BookRetirementRequested.reason BookChangeRefused.reason Vote.ignored
         TradeRequested.reason TradeWithdrawn.reason""",
@@ -153,6 +154,7 @@ MAY_BE_EMPTY = """
     VerdictGiven.reasoning VerdictGiven.risk_note VerdictGiven.prompt_sha256 VerdictGiven.reply_sha256
     VerdictFailed.detail VerdictFailed.prompt_sha256 OrderAccepted.venue_order OrderRejected.reason
     OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason TradeDeclined.reason
+    TradeConfirmed.reason
     KillSwitchPulled.reason NewsVetted.source NewsDiscarded.source NewsFlagged.source NewsFlagged.claim
     NewsVetted.text NewsDiscarded.text NewsFlagged.excerpt TextAccepted.reason TextRejected.reason Vote.verdict
     Vote.failure Vote.ignored AlertRaised.refuses BookPaused.deployment BookPaused.signature BookResumed.deployment

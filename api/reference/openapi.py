@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import msgspec
-from fastapi import FastAPI
+from fastapi import APIRouter, FastAPI, Request, Response
 from fastapi.openapi.utils import get_openapi
+from starlette.staticfiles import StaticFiles
 
 from quorum.api.errors import Problem
 from quorum.api.wire import RETURNED
@@ -17,6 +19,8 @@ Reads the logs of finished runs and live books, and sends commands to live books
 Times are integers: nanoseconds since 1970, UTC. Money is a decimal string. `seq` is a position in a book's journal.
 Programs send a bearer token from `quorum token new`. This page uses your login, and its commands are real.
 """
+router = APIRouter(include_in_schema=False)
+_files = StaticFiles(directory=Path(__file__).with_name("static"))
 
 
 def document(app: FastAPI) -> dict[str, Any]:
@@ -42,3 +46,18 @@ def document(app: FastAPI) -> dict[str, Any]:
         "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
     }
     return described | {"security": [{"token": []}]}
+
+
+@router.get("/openapi.json")
+def openapi(request: Request) -> Response:
+    """Return the OpenAPI document."""
+    app = request.app
+    app.openapi_schema = app.openapi_schema or document(app)
+    return Response(msgspec.json.encode(app.openapi_schema), media_type="application/json")
+
+
+@router.get("/docs")
+@router.get("/docs/{name}")
+async def swagger_ui(request: Request) -> Response:
+    """Return Swagger UI, or one of its files."""
+    return await _files.get_response(request.path_params.get("name", "index.html"), request.scope)

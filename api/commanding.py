@@ -1,0 +1,102 @@
+"""Sends a caller's command to a live book, at most once per idempotency key, and reports what became of it."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
+from typing import Any
+
+import msgspec
+from fastapi import HTTPException
+
+from quorum.api.security.credentials import Credential, digest
+from quorum.api.sources import Sources
+from quorum.schemas.checks import check
+from quorum.schemas.errors import KafkaError, QuorumError
+from quorum.schemas.events.control import Command, KillSwitchPulled
+from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.ops.outcome import Outcome, Status
+
+MAX_WAITING = 16
+"""Commands that may wait for their effect at once. Each takes a thread and several Kafka clients."""
+
+
+class Receipt(msgspec.Struct, frozen=True):
+    """What became of a command. Only the status `done` means that it took effect.
+
+    `id` is the command's event, and `seq` its journal entry, or 0 if it has none yet.
+    """
+
+    id: str
+    seq: int
+    status: Status
+    detail: str
+    is_repeat: bool
+
+
+class Commander:
+    """Sends commands in threads of its own, so that replays and slow readers never delay one."""
+
+    def __init__(self, sources: Sources) -> None:
+        self._sources, self._waiting = sources, 0
+        self._threads = ThreadPoolExecutor(2 * MAX_WAITING, "command")
+
+    async def send(
+        self, caller: Credential, book: str, kind: type[Command], fields: dict[str, Any], wait_s: float, key: str = ""
+    ) -> Receipt:
+        """Send a command to the book with this id. The route has checked that the caller may.
+
+        The same caller, command and `key` give the same event id, which the journal accepts once.
+        """
+        source, kafka = self._sources.find(book), self._sources.kafka
+        if source.kind != "live" or kafka is None:
+            raise QuorumError(f"{book} is a finished run; only live books take commands")
+        id = f"{caller.holder}/{digest(ascii((key or secrets.token_hex(), book, kind.__name__, fields)))[:24]}"
+        now = time.time_ns()
+        event = kind(id=id, key=source.name, occurred_at=now, observed_at=now, operator=caller.operator, **fields)
+        check(event, now)
+        earlier = await self._entry(book, id) if key else 0
+        if self._waiting >= MAX_WAITING:
+            if kind is not KillSwitchPulled:
+                raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many commands are under way; this was not sent")
+            wait_s = 0
+        outcome = await self._follow(kafka, caller, event, earlier, wait_s)
+        if not outcome.seq and reason_class(outcome.refused) in (DUPLICATE, "conflict"):
+            with suppress(TimeoutError):  # the first attempt is in the journal, but this server has not read it yet
+                async with asyncio.timeout(wait_s):
+                    while not (earlier := await self._entry(book, id)):
+                        await self._sources.changed()
+            outcome = await self._follow(kafka, caller, event, earlier, wait_s) if earlier else Outcome()
+        detail = outcome.sentence(event, wait_s)
+        if earlier:
+            detail += " (it was sent before and not repeated; later commands may have undone it)"
+        return Receipt(id, outcome.seq, outcome.status, detail, is_repeat=bool(earlier))
+
+    async def _entry(self, book: str, id: str) -> int:
+        """Return the journal entry of a command, or 0."""
+        found = (await self._sources.open(book)).get(id, ["control"])
+        return 0 if found is None else found.seq
+
+    async def _follow(self, kafka: Kafka, caller: Credential, event: Command, seq: int, wait_s: float) -> Outcome:
+        """Send a command unless it has a journal entry, and wait for its effect."""
+        from confluent_kafka import KafkaException  # noqa: PLC0415 - serving runs needs no Kafka client
+
+        from quorum.streams.ops import commands  # noqa: PLC0415
+
+        if seq:
+            work = partial(commands.wait_for_effect, kafka, event, seq, time.monotonic() + wait_s)
+        else:
+            work = partial(commands.command, kafka, event, wait_s, sign=bool(caller.signs_as))
+        self._waiting += 1
+        try:
+            return await asyncio.wrap_future(self._threads.submit(work))
+        except (KafkaError, KafkaException) as error:
+            raise KafkaError(f"{error}; if the command reached Kafka, it will still take effect") from None
+        finally:
+            self._waiting -= 1

@@ -1,0 +1,76 @@
+"""`POST /books/{book}/commands`: an operator's commands. Each becomes a journal entry with who gave it and why."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Annotated, Literal
+
+from fastapi import APIRouter, Header, HTTPException, Request
+from pydantic import BaseModel, Field
+from starlette.types import Scope
+
+from quorum.api.commanding import Commander, Receipt
+from quorum.api.security.scopes import Caller, needs
+from quorum.api.wire import Json, returns
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events import control
+from quorum.schemas.fields import MAX_NAME_CHARS
+
+COMMANDS: dict[str, tuple[type[control.Command], str]] = {
+    "pause": (control.BookPaused, ""),
+    "resume": (control.BookResumed, ""),
+    "kill": (control.KillSwitchPulled, ""),
+    "confirm": (control.TradeConfirmed, "confirmation"),
+    "decline": (control.TradeDeclined, "confirmation"),
+    "accept": (control.TextAccepted, "text"),
+    "reject": (control.TextRejected, "text"),
+}
+"""Each command's event, and the field of the event that takes `target`."""
+STATUSES = {"done": HTTPStatus.OK, "refused": HTTPStatus.CONFLICT}
+router = APIRouter(prefix="/api/v1", tags=["commands"])
+
+
+class CommandRequest(BaseModel, extra="forbid"):
+    """A command. Its operator is the caller."""
+
+    command: Literal["pause", "resume", "kill", "confirm", "decline", "accept", "reject"]
+    reason: str = Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.", examples=["rate decision"])
+    target: str = Field(
+        "",
+        max_length=MAX_NAME_CHARS,
+        description="For confirm and decline, the id of the ConfirmationRequested; for accept and reject, of the text.",
+    )
+    wait_s: float = Field(10, ge=0, le=300, description="Maximum seconds to wait for the effect.")
+
+
+def is_command(scope: Scope) -> bool:
+    """Return whether a request may be a kill, which no rate limit must stop."""
+    return scope.get("method") == "POST" and scope["path"].endswith("/commands")
+
+
+@router.post(
+    "/books/{book}/commands",
+    dependencies=[needs("operate")],
+    responses={202: {"description": "The command was sent, but has not taken full effect yet."}},
+    **returns(Receipt),
+)
+async def send_command(
+    request: Request,
+    caller: Caller,
+    book: str,
+    given: CommandRequest,
+    idempotency_key: Annotated[str, Header(description="A retry with the same key and body is not sent again.")] = "",
+) -> Json:
+    """Pause, resume or kill a live book, confirm or decline a trade, accept or reject a text.
+
+    Needs the scope `operate`; `confirm` also needs a browser session. If the book refuses, the status code is 409.
+    """
+    kind, target = COMMANDS[given.command]
+    if kind is control.TradeConfirmed and caller.kind != "session":
+        raise HTTPException(HTTPStatus.FORBIDDEN, "a token cannot confirm a trade; a person must, in the inbox")
+    if bool(target) != bool(given.target):
+        raise QuorumError(f"{given.command} takes {f'the id of the {target} as' if target else 'no'} `target`")
+    fields = {"reason": given.reason} | ({target: given.target} if target else {})
+    commander: Commander = request.app.state.commander
+    receipt = await commander.send(caller, book, kind, fields, given.wait_s, idempotency_key)
+    return Json(receipt, STATUSES.get(receipt.status, HTTPStatus.ACCEPTED))

@@ -13,7 +13,7 @@ import typer
 
 from quorum.cli import serve, tokens
 from quorum.cli.book import models, new, strategy
-from quorum.cli.data import backfill, building, data, importing, lake, schema, sql
+from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
 from quorum.cli.output import guard_output
@@ -50,6 +50,7 @@ new.register(app)
 strategy.register(app)
 schema.register(app)
 sql.register(app)
+project.register(app)
 live.register(app)
 status.register(app)
 models.register(app)
@@ -79,6 +80,7 @@ EXTRAS = {
     "mode": "live",
     "openai": "models",
     "prometheus_client": "live",
+    "psycopg": "postgres",
     "pydantic": "web",
     "starlette": "web",
     "uvicorn": "web",

@@ -9,6 +9,7 @@ QuorumError
 ├── SecretError       a key is missing, or may not be sent where a file says
 ├── VenueError        an exchange cannot be reached, or does not answer a request
 ├── QueryError        a query cannot be run
+├── DatabaseError     a PostgreSQL server cannot be reached
 ├── KafkaError        a Kafka cluster cannot be reached, or a setting is invalid
 ├── StoppedError      an agent raised an exception: the book stopped and skipped nothing
 └── DivergedError     a rebuilt log differs from the recorded one
@@ -73,6 +74,12 @@ class VenueError(QuorumError):
 
 class QueryError(QuorumError):
     """A query cannot be run. The message includes the database's error."""
+
+
+class DatabaseError(QuorumError):
+    """A PostgreSQL server cannot be reached, or the connection is lost. The message contains no password."""
+
+    exit_code = 3
 
 
 class KafkaError(QuorumError):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import tomllib
 from collections import Counter
@@ -53,7 +54,7 @@ def undeclared_imports(source: Source, declared: frozenset[str]) -> list[str]:
 def declared_modules() -> frozenset[str]:
     """Return the import names of all dependencies. Extras may not be installed, so their own names are included."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-    extras = {name.partition(">")[0] for extra in project["optional-dependencies"].values() for name in extra}
+    extras = {re.split(r"[>\[]", name)[0] for extra in project["optional-dependencies"].values() for name in extra}
     wanted = {each.partition(">")[0].lower() for each in project["dependencies"]} | {name.lower() for name in extras}
     return frozenset(
         module

@@ -117,9 +117,12 @@ def _container() -> Iterator[str]:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Report how many tests were skipped for lack of a broker, so that a green run does not look complete."""
+    """Report how many tests were skipped for lack of a server, so that a green run does not look complete."""
     reports = terminalreporter.getreports("skipped")
     reasons = [report.longrepr[2] for report in reports if isinstance(report.longrepr, tuple)]
+    if count := sum("no PostgreSQL: " in reason for reason in reasons):
+        terminalreporter.section("postgres")
+        terminalreporter.write_line(f"TESTS SKIPPED BECAUSE POSTGRESQL IS NOT INSTALLED: {count}")
     missed = [reason.partition(NO_KAFKA)[2] for reason in reasons if NO_KAFKA in reason]
     if missed:
         terminalreporter.section("kafka")

@@ -1,0 +1,1 @@
+"""Projects the log into PostgreSQL tables. Nothing in Quorum reads them back."""

@@ -1,0 +1,136 @@
+"""Projects the topics of live books. Rows and the offsets that they reflect are committed in one transaction.
+
+Kafka keeps no position for the projector, which therefore needs only the rights of the role `viewer`.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, nullcontext
+from logging import getLogger
+from typing import cast
+
+import psycopg
+from confluent_kafka import Consumer, KafkaException, Message, TopicCollection, TopicPartition
+from confluent_kafka import KafkaError as Code
+
+from quorum.schemas.base import Event
+from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
+from quorum.schemas.topics import PARTITIONS
+from quorum.streams.kafka.admin import REQUEST_TIMEOUT_S, Cluster
+from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import entries_of
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.postgres.database import connect
+from quorum.streams.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Partition, Tables
+
+ALL_PARTITIONS = [(topic, number) for topic in PROJECTED_TOPICS for number in range(PARTITIONS)]
+POLL_S = 0.5
+RETRY_S = 2.0
+CHECK_POLLS = 60
+"""Number of polls between checks that the cluster answers and has the same topics. The client reports neither."""
+log = getLogger("quorum.postgres")
+
+
+def follow(dsn: str, kafka: Kafka, stopping: threading.Event, *, allow_gaps: bool) -> None:
+    """Project until `stopping` is set. Once both servers have answered, wait out their failures."""
+    has_started = False
+    while not stopping.is_set():
+        try:
+            with connect(dsn) as connection:
+                projector = Projector(connection, kafka, allow_gaps=allow_gaps)
+                has_started = True
+                log.info("projecting", extra={"source": projector.tables.source})
+                for _ in projector.batches():
+                    if stopping.is_set():
+                        break
+        except (DatabaseError, KafkaError, KafkaException) as error:
+            if not has_started:
+                raise
+            log.warning("the tables are falling behind; trying again", extra={"reason": str(error)})
+            stopping.wait(RETRY_S)
+
+
+class Projector:
+    """Copies events from the stored offsets on, for as long as one connection lasts."""
+
+    def __init__(self, connection: psycopg.Connection, kafka: Kafka, *, allow_gaps: bool = False) -> None:
+        """`allow_gaps`: continue even if Kafka has deleted records that the tables lack."""
+        self._kafka, self._allow_gaps = kafka, allow_gaps
+        bounds_of(kafka, ALL_PARTITIONS)  # raises a readable error if the cluster cannot be used
+        self._origin = _topic_ids(kafka)
+        self.tables = Tables(connection, f"live:{kafka.namespace}".rstrip(":"), self._origin)
+
+    def catch_up(self, *, rebuild: bool = False) -> str:
+        """Project up to the current end of the topics, and return a summary. A rebuild is one transaction."""
+        with self.tables.transaction(replace=True) if rebuild else nullcontext():
+            for is_caught_up in self.batches():
+                if is_caught_up:
+                    break
+        return self.tables.summary()
+
+    def batches(self) -> Iterator[bool]:
+        """Write one batch after the other. After each, yield whether all that existed at the start is projected."""
+        with self.tables.transaction():
+            bounds = bounds_of(self._kafka, ALL_PARTITIONS)  # under the lock, so no stored offset is newer
+            offsets = self._start(bounds)
+        with closing(Consumer(self._kafka.consumer("reader", enable_partition_eof=True))) as consumer:
+            consumer.assign([TopicPartition(self._kafka.name(topic), n, at) for (topic, n), at in offsets.items()])
+            while _topic_ids(self._kafka) == self._origin:
+                for _ in range(CHECK_POLLS):
+                    if messages := consumer.consume(BATCH_SIZE, POLL_S):
+                        offsets |= self._write(messages)
+                    yield all(offsets[partition] >= end for partition, (_, end) in bounds.items())
+        raise KafkaError("the topics were deleted and created again; replace the rows with --rebuild")
+
+    def _start(self, bounds: Mapping[Partition, tuple[int, int]]) -> dict[Partition, int]:
+        """Return the offsets to read from. Raises QuorumError if Kafka no longer has one of them."""
+        offsets = dict.fromkeys(bounds, 0) | self.tables.offsets()
+        for (topic, number), (first, end) in bounds.items():
+            offset = offsets[topic, number]
+            if offset > end:
+                raise QuorumError(
+                    f"Kafka has lost records: {topic}/{number} ends at offset {end}, but the tables reach {offset}; "
+                    "make them equal to the log with --rebuild"
+                )
+            if offset < first:
+                place = f"{topic}/{number}/{offset}-{first - 1}"
+                if not self._allow_gaps:
+                    raise QuorumError(
+                        f"Kafka has deleted the records {place}, so the tables would be incomplete; "
+                        "accept that with --allow-gaps, and check the topic's retention"
+                    )
+                self.tables.add_gap(place, "Kafka has deleted these records")
+                offsets[topic, number] = first
+        self.tables.advance(offsets)
+        return offsets
+
+    def _write(self, messages: Sequence[Message]) -> dict[Partition, int]:
+        """Write the rows of these records together with the next offsets, and return those."""
+        events: list[Event] = []
+        offsets: dict[Partition, int] = {}
+        with self.tables.transaction():
+            for message in messages:
+                error = message.error()
+                if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name
+                    raise KafkaException(error)
+                topic = cast("str", message.topic()).removeprefix(self._kafka.namespace)
+                number, offset = cast("int", message.partition()), cast("int", message.offset())
+                # The end of a partition may lie beyond its last record: transaction markers take offsets too.
+                offsets[topic, number] = offset + (error is None)
+                if error is None and message.value():
+                    entries = entries_of(message.value())
+                    if not entries:
+                        self.tables.add_gap(f"{topic}/{number}/{offset}", "this version of Quorum cannot read it")
+                    events += [entry for entry in entries if READ_FROM.get(type(entry)) == topic]
+            self.tables.insert(events)
+            self.tables.advance(offsets)
+        return offsets
+
+
+def _topic_ids(kafka: Kafka) -> str:
+    """Return the ids of the projected topics. A topic that is created again has a new id, and other offsets."""
+    cluster, names = Cluster(kafka), [kafka.name(topic) for topic in PROJECTED_TOPICS]
+    answers = cluster.admin.describe_topics(TopicCollection(names), request_timeout=REQUEST_TIMEOUT_S)
+    return " ".join(str(answers[name].result().topic_id) for name in names)

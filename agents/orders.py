@@ -107,17 +107,17 @@ class Orders(Agent[OrdersState]):
 
     # Positions that working orders lead to
 
-    def _under_way(self, index: int) -> Iterator[Order]:
+    def under_way(self, index: int) -> Iterator[Order]:
         """Yield the working entries and exits of an instrument."""
         return (order for order in self.state.working.values() if order.index == index and order.role not in PROTECTIVE)
 
     def _turn(self, index: int, held: Decimal) -> None:
         """Update `heading` from the position held and the working orders."""
         heading = (held > ZERO) - (held < ZERO)
-        for order in self._under_way(index):
+        for order in self.under_way(index):
             if order.role == "exit":
                 heading = 0
-        for order in self._under_way(index):
+        for order in self.under_way(index):
             if order.role == "entry" and not order.canceling:
                 heading = SIGN[order.side]
         self.state.heading[index] = heading
@@ -126,7 +126,7 @@ class Orders(Agent[OrdersState]):
         """Return the quantity that the book holds on a side, plus what working entries may still add."""
         held = self._portfolio.quantity(index)
         quantity = max(held if side > 0 else negative(held), ZERO)
-        for order in self._under_way(index):
+        for order in self.under_way(index):
             if order.role == "entry" and SIGN[order.side] == side:
                 quantity = add(quantity, order.left)
         return quantity
@@ -138,7 +138,7 @@ class Orders(Agent[OrdersState]):
     def at_stake(self, index: int, side: int) -> Decimal:
         """Return the part of `open_on` that no working exit closes."""
         quantity = self.open_on(index, side)
-        for order in self._under_way(index):
+        for order in self.under_way(index):
             if order.role == "exit" and SIGN[order.side] == -side:
                 quantity = subtract(quantity, order.left)
         return quantity
@@ -165,7 +165,7 @@ class Orders(Agent[OrdersState]):
             approval=event.id,
         )
         if event.reduce_only:
-            answers = self._cancel_entries(event, "another side is called for", index, _OTHER[event.side])
+            answers = self.cancel_entries(event, "another side is called for", index, _OTHER[event.side])
             return [*answers, self._request(event, order)]
         levels: tuple[tuple[OrderRole, Levels], ...] = (
             ("stop", Levels(event.stop_price, event.stop_distance)),
@@ -233,11 +233,11 @@ class Orders(Agent[OrdersState]):
 
     def on_breaker_tripped(self, event: BreakerTripped) -> list[Event]:
         """Cancel entries that are still filling, on the instrument that the breaker halts or on all."""
-        return self._cancel_entries(event, f"breaker {event.rule}", self.index_of.get(event.key))
+        return self.cancel_entries(event, f"breaker {event.rule}", self.index_of.get(event.key))
 
     def on_halted(self, event: BookPaused | KillSwitchPulled) -> list[Event]:
         """Cancel all entries that are still filling."""
-        return self._cancel_entries(event, "paused" if type(event) is BookPaused else "kill switch", None)
+        return self.cancel_entries(event, "paused" if type(event) is BookPaused else "kill switch", None)
 
     def on_rules_changed(self, event: RulesChanged) -> list[Event]:
         """Cancel all entries that are still filling, so that they are sized under the new limits.
@@ -248,13 +248,14 @@ class Orders(Agent[OrdersState]):
             limits_with(self.book.risk, event.changes)
         except msgspec.ValidationError:
             return []
-        return self._cancel_entries(event, "new limits", None)
+        return self.cancel_entries(event, "new limits", None)
 
     def on_book_changed(self, event: BookChanged) -> list[Event]:
         """Cancel all entries that are still filling, so that they are sized under the new settings."""
-        return self._cancel_entries(event, "new settings", None)
+        return self.cancel_entries(event, "new settings", None)
 
-    def _cancel_entries(self, cause: Event, reason: str, index: int | None, side: Side | None = None) -> list[Event]:
+    def cancel_entries(self, cause: Event, reason: str, index: int | None, side: Side | None = None) -> list[Event]:
+        """Cancel the entries that are still filling. None stands for every instrument, or for both sides."""
         answers: list[Event] = [
             self._cancel(cause, order_id, order, reason)
             for order_id, order in self.state.working.items()
@@ -380,7 +381,7 @@ class Orders(Agent[OrdersState]):
         if order is not None and order.role == "entry" and event.quantity:
             answers = self._protect(event, event.order, order)
         elif order is not None and order.protects in self.state.working:
-            answers = self._cancel_entries(event, f"its {order.role} has traded", index, _OTHER[order.side])
+            answers = self.cancel_entries(event, f"its {order.role} has traded", index, _OTHER[order.side])
         return [*answers, *self._cancel_idle(event, index, event.quantity)]
 
 

@@ -135,7 +135,7 @@ class OwnRule(Agent[OwnRuleState]):
     def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
         """End a position whose entry will not be proposed again."""
         k = self.index_of[event.instrument]
-        if not self.state.sides[k] or proposed_again(event.reason) is not When.NEW_GROUNDS:
+        if not self.state.sides[k] or event.request or proposed_again(event.reason) is not When.NEW_GROUNDS:
             return ()
         return (self._end(event, k, f"its entry was rejected: {event.reason}"),)
 

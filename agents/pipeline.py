@@ -6,6 +6,7 @@
     bars and ticks ─▶ rule ─ PositionWanted ─▶ strategy            (if the book names a strategy file)
     PositionPredicted ─▶ model ─ PositionWanted ─▶ strategy        (if that file has a @model)
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
+    TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
 
 An event goes to every agent that handles its type, in the order of `Desk.agents`. Each answer is dispatched in the same
@@ -31,7 +32,9 @@ from quorum.agents.outcomes import Outcomes
 from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.risk import Risk
+from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.manual import Manual
+from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS
 from quorum.agents.screen import Screen
 from quorum.agents.series.evaluate import NO_CODE, Runtime
@@ -68,6 +71,7 @@ class Desk(BulkDesk):
         self.authority = Authority(book)
         checks = book.risk.code
         own_risk = OwnRisk(book, checks, runtime, self.portfolio, self.orders, self.breakers) if checks else None
+        risk = Risk(book, Sizer(book, self.features, self.portfolio, self.breakers, self.orders, own_risk), self.orders)
         self.agents: tuple[Agent[Any], ...] = (
             self.authority,
             self.features,
@@ -80,9 +84,10 @@ class Desk(BulkDesk):
             *([model] if model else []),
             self.strategy,
             *([own_risk] if own_risk else []),  # before risk: its breakers may deny the entry that is being sized
-            Risk(book, self.features, self.portfolio, self.breakers, self.orders, own_risk),
+            risk,
             self.orders,
             self.portfolio,
+            Manual(book, self.features, self.strategy, risk, self.orders),  # after orders: it asks what is left
             self.outcomes,
         )
         self._routes: dict[type[Event], list[Handler]] = {}

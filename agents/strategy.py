@@ -19,6 +19,7 @@ from quorum.agents.features import Features, bars_needed
 from quorum.agents.orders import Orders
 from quorum.agents.own_rule import OwnRule, side_of
 from quorum.agents.rules.crossing import apply_vote, called_for
+from quorum.agents.rules.levels import atr_distance, nearest_stop, on_side
 from quorum.agents.rules.records import (
     ADVISORY,
     BUY,
@@ -58,10 +59,9 @@ from quorum.schemas.events.predictions import PredictionExpired
 from quorum.schemas.events.verdicts import Action
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
-BIAS, STRONG, SPENT, RETRY_AT, ASKED, SHORTABLE, KILLED, WANTED = range(len(Signal._fields))
+BIAS, STRONG, SPENT, RETRY_AT, ASKED, SHORTABLE, KILLED, WANTED, MANUAL = range(len(Signal._fields))
 RETRY_S = 3600
 """Seconds until a trade is proposed again after a rejection that may pass with time."""
-MIN_DISTANCE = 1e-6
 _MODE = {"consensus": CONSENSUS, "override": OVERRIDE, "advisory": ADVISORY}
 _BIAS: dict[Action, int] = {"BUY": BUY, "SELL": SELL, "HOLD": HOLD}
 _DIRECTION = {None: 0, 1: 1, -1: -1, 0: STAY_OUT}
@@ -70,7 +70,7 @@ _TARGET: dict[int, Target] = {1: "long", -1: "short", 0: "flat"}
 
 
 class StrategyState(State, kw_only=True):
-    """`signals` is int64[instruments, 8], see Signal. `due` is the time at which the next bias expires."""
+    """`signals` is int64[instruments, 9], see Signal. `due` is the time at which the next bias expires."""
 
     signals: np.ndarray
     until: np.ndarray
@@ -212,6 +212,8 @@ class Strategy(Agent[StrategyState]):
 
     def on_trade_rejected(self, event: TradeRejected) -> tuple[Event, ...]:
         """Decide when to propose the trade again, by the reason for its rejection."""
+        if event.request:
+            return ()
         k = self.index_of[event.instrument]
         signal, when = self.state.signals[k], proposed_again(event.reason)
         signal[ASKED] = 0
@@ -231,7 +233,8 @@ class Strategy(Agent[StrategyState]):
     def on_confirmation_requested(self, event: ConfirmationRequested) -> tuple[Event, ...]:
         """Wait for the person's answer, unless another side is called for in the meantime."""
         k = self.index_of[event.instrument]
-        self.state.signals[k, ASKED] = self.state.proposed[k]
+        if not event.request:
+            self.state.signals[k, ASKED] = self.state.proposed[k]
         return ()
 
     def on_trade_approved(self, event: TradeApproved) -> tuple[Event, ...]:
@@ -259,6 +262,20 @@ class Strategy(Agent[StrategyState]):
         k, signals = self.index_of[event.instrument], self.state.signals
         signals[:, RETRY_AT] = 0
         return self._follow(event, k) if signals.item(k, KILLED) else ()
+
+    # Manual trades
+
+    def stand_aside(self, k: int) -> None:
+        """Propose nothing on the `k`-th instrument, unless the book is killed or the instrument is closing."""
+        self.state.signals[k, MANUAL] = 1
+
+    def take_back(self, k: int) -> None:
+        """Trade the instrument again. The side that is called for now is spent, so an entry needs a new signal."""
+        signals = self.state.signals
+        signals[k, [MANUAL, RETRY_AT]] = 0
+        _, at, target = called_for(k, self._features.state.rows, signals, self._orders.state.heading, self.rules)
+        if target and not at:
+            signals[k, SPENT] = target
 
     # Limits
 
@@ -308,9 +325,9 @@ class Strategy(Agent[StrategyState]):
         backing = vote if vote is not None and _BIAS[vote.action] == side else None
         price, atr = row.item(f.PRICE) or float(instrument.tick_size), row.item(f.ATR)  # a fill may precede any price
         stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
-        own, terms = _distance(settings.stop_atr, atr, price) if side else None, self._terms(k, side)
-        stop = _nearest_stop(stop, terms.stop, own, entry_price(price, terms.limit or None, side), side)
-        target = terms.target or _on_side(target, price, side)
+        own, terms = atr_distance(settings.stop_atr, atr, price) if side else None, self._terms(k, side)
+        stop = nearest_stop(stop, terms.stop, own, entry_price(price, terms.limit or None, side), side)
+        target = terms.target or on_side(target, price, side)
         proposal = TradeProposed(
             id="",
             key=instrument.id,
@@ -326,7 +343,7 @@ class Strategy(Agent[StrategyState]):
             stop_price=stop,
             target_price=target,
             stop_distance=own if stop is None else None,
-            target_distance=_distance(settings.target_atr, atr, price) if side and target is None else None,
+            target_distance=atr_distance(settings.target_atr, atr, price) if side and target is None else None,
             limit_price=terms.limit or None,
             fraction=abs(terms.position) if abs(terms.position) < 1.0 else None,
         )
@@ -359,29 +376,6 @@ class Strategy(Agent[StrategyState]):
 def bias_of(vote: ConsensusReached, book: Book) -> tuple[int, int]:
     """Return a vote as the kernels read it: its direction, and 1 if it is confident enough for mode `override`."""
     return _BIAS[vote.action], int(vote.confidence >= book.strategy.override_confidence)
-
-
-def _nearest_stop(voted: float | None, ruled: float, distance: float | None, price: float, side: int) -> float | None:
-    """Return the nearest of the vote's and the rule's stop, or None if the book's own `distance` is nearer.
-
-    A stop that the price has passed counts, and risk rejects the trade, unless it is a vote's and there is another.
-    """
-    stop = _on_side(voted, price, -side) if ruled or distance is not None else voted
-    if ruled and (stop is None or side * (ruled - stop) > 0.0):
-        stop = ruled
-    return None if stop is None or (distance is not None and side * (price - stop) > distance) else stop
-
-
-def _on_side(level: float | None, price: float, side: int) -> float | None:
-    """Return a level if it is on the given side of the price (1 above, -1 below), else None."""
-    if level is None or level <= 0.0 or side * (level - price) <= 0.0:
-        return None
-    return level
-
-
-def _distance(atrs: float | None, atr: float, price: float) -> float | None:
-    """Return `atrs` times the average true range, but at least MIN_DISTANCE times the price."""
-    return None if atrs is None else max(atrs * atr, price * MIN_DISTANCE)
 
 
 def _rule_reasons(book: Book) -> dict[int, str]:

@@ -139,8 +139,8 @@ class OwnRisk(Agent[OwnRiskState]):
         return self.check(event)
 
     def on_trade_proposed(self, event: TradeProposed) -> Iterable[Event]:
-        """Check before the risk agent sizes an entry."""
-        return () if event.target == "flat" else self.check(event)
+        """Check before the risk agent sizes an entry. An unconfirmed request must not trip a breaker."""
+        return () if event.target == "flat" or event.needs_confirmation else self.check(event)
 
     def check(self, event: Event) -> Iterator[Event]:
         """Call every breaker that is not open."""

@@ -43,6 +43,8 @@ def target_of(cross: int, at: int, signal: Signal, rules: Rules) -> int:
     bias = signal.bias
     if signal.killed == 1:
         return 0
+    if signal.manual == 1:
+        return at
     target, overrides = at, rules.mode == OVERRIDE and signal.strong == 1
     if rules.mode == ADVISORY:
         if cross not in (0, at):
@@ -101,7 +103,17 @@ def decide(row: Row, spent: int, terms: Terms) -> tuple[int, int]:
 def voted(bias: int, strong: int, signal: Signal, rules: Rules) -> Signal:
     """Apply a vote to a signal. Except in mode `advisory`, a new vote allows a spent side to be entered again."""
     spent = signal.spent if rules.mode == ADVISORY else 0
-    return Signal(bias, strong, spent, signal.retry_at, signal.asked, signal.shortable, signal.killed, signal.wanted)
+    return Signal(
+        bias,
+        strong,
+        spent,
+        signal.retry_at,
+        signal.asked,
+        signal.shortable,
+        signal.killed,
+        signal.wanted,
+        signal.manual,
+    )
 
 
 @kernel

@@ -1,4 +1,4 @@
-"""Decides which stops and targets are plausible. Each verdict is checked on its own, so none spoils the others."""
+"""Chooses the stop and the target of an entry. Each verdict is checked on its own, so none spoils the others."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ NEAREST_ATR = 0.1
 """Minimum distance from the price, in average true ranges. The noise within a bar reaches a nearer level."""
 FARTHEST = 0.5
 """Maximum distance from the price, as a fraction of it. A level that is farther away protects nothing."""
+MIN_DISTANCE = 1e-6
 
 
 def levels_of(vote: VerdictGiven, price: float, atr: float) -> tuple[dict[str, float | None], str]:
@@ -37,3 +38,26 @@ def _objection(level: float, price: float, atr: float, beyond: int) -> str:
     if distance > FARTHEST * price:
         return "is too far from"
     return "is too near to" if distance < NEAREST_ATR * atr else ""
+
+
+def nearest_stop(voted: float | None, ruled: float, distance: float | None, price: float, side: int) -> float | None:
+    """Return the nearest of the vote's and the rule's stop, or None if the book's own `distance` is nearer.
+
+    A stop that the price has passed counts, and risk rejects the trade, unless it is a vote's and there is another.
+    """
+    stop = on_side(voted, price, -side) if ruled or distance is not None else voted
+    if ruled and (stop is None or side * (ruled - stop) > 0.0):
+        stop = ruled
+    return None if stop is None or (distance is not None and side * (price - stop) > distance) else stop
+
+
+def on_side(level: float | None, price: float, side: int) -> float | None:
+    """Return a level if it is on the given side of the price (1 above, -1 below), else None."""
+    if level is None or level <= 0.0 or side * (level - price) <= 0.0:
+        return None
+    return level
+
+
+def atr_distance(atrs: float | None, atr: float, price: float) -> float | None:
+    """Return `atrs` times the average true range, but at least MIN_DISTANCE times the price."""
+    return None if atrs is None else max(atrs * atr, price * MIN_DISTANCE)

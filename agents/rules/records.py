@@ -111,6 +111,8 @@ class Signal(NamedTuple):
     killed: int
     wanted: int
     """Direction of the book's own rule; 0 if it has none."""
+    manual: int
+    """1 while an operator trades the instrument by hand."""
 
 
 class Shown(NamedTuple):
@@ -157,7 +159,7 @@ def rules_of(rules: Ints) -> Rules:
 def signal_of(signals: Ints, k: int) -> Signal:
     """Read an instrument's signal."""
     s = signals[k]
-    return Signal(s[0], s[1], s[2], s[3], s[4], s[5], s[6], s[7])
+    return Signal(s[0], s[1], s[2], s[3], s[4], s[5], s[6], s[7], s[8])
 
 
 @inlined

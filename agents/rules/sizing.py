@@ -41,11 +41,14 @@ Reason = Literal[
     "declined",
     "not confirmed in time",
     "a newer proposal takes its place",
+    "another request awaits confirmation",
+    "withdrawn",
     "already long",
     "already short",
     "already flat",
 ]
 """Why risk rejects a trade."""
+SIDE_OF: dict[Target, int] = {"long": 1, "short": -1, "flat": 0}
 ALREADY: dict[Target, Reason] = {"long": "already long", "short": "already short", "flat": "already flat"}
 
 
@@ -72,7 +75,7 @@ def ceiling(limits: RiskSettings, name: str) -> float:
 
 
 class Sizing(msgspec.Struct, kw_only=True):
-    """An entry that is being cut to its limits, or that awaits a person's confirmation."""
+    """An entry that is being cut to its limits, or a trade that awaits a person's confirmation."""
 
     proposal: str
     index: int
@@ -89,6 +92,15 @@ class Sizing(msgspec.Struct, kw_only=True):
     limit_price: Decimal | None = None
     wanted: Decimal = ZERO
     """Notional before any limit."""
+    manual: TradeProposed | None = None
+    """The proposal, if an operator requested it. If its target is flat, this is the size of an exit."""
+    closes: Decimal = ZERO
+    """Quantity that a manual trade closes first."""
+
+    @property
+    def request(self) -> str:
+        """Id of the `TradeRequested`; empty for the strategy's trades."""
+        return self.manual.request if self.manual else ""
 
 
 def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int) -> TradeApproved:
@@ -113,6 +125,7 @@ def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int)
         place_by=place_by,
         expires_at=expires_at,
         limit_price=sizing.limit_price,
+        request=sizing.request,
     )
 
 
@@ -129,6 +142,7 @@ def exit_approval(event: TradeProposed, side: int, quantity: Decimal, price: Dec
         quantity=plain(quantity),
         price=plain(price),
         reduce_only=True,
+        request=event.request,
     )
 
 
@@ -240,6 +254,8 @@ RECONSIDERED: dict[Reason, When] = {
     "declined": When.NEW_GROUNDS,
     "not confirmed in time": When.NEW_GROUNDS,
     "a newer proposal takes its place": When.NOT_REFUSED,
+    "another request awaits confirmation": When.NOT_REFUSED,
+    "withdrawn": When.NOT_REFUSED,
     "already long": When.NOT_REFUSED,
     "already short": When.NOT_REFUSED,
     "already flat": When.NOT_REFUSED,

@@ -27,6 +27,8 @@ from quorum.schemas.events.control import (
     TextRejected,
     TradeConfirmed,
     TradeDeclined,
+    TradeRequested,
+    TradeWithdrawn,
 )
 from quorum.schemas.events.decisions import (
     BreakerReset,
@@ -60,6 +62,8 @@ COMMANDS = (
     BookResumed,
     TradeConfirmed,
     TradeDeclined,
+    TradeRequested,
+    TradeWithdrawn,
     TextAccepted,
     TextRejected,
     KillSwitchPulled,
@@ -70,6 +74,8 @@ Command = (
     | BookResumed
     | TradeConfirmed
     | TradeDeclined
+    | TradeRequested
+    | TradeWithdrawn
     | TextAccepted
     | TextRejected
     | KillSwitchPulled

@@ -10,7 +10,7 @@ import msgspec
 from quorum.agents import features as f
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
-from quorum.agents.risk import Risk
+from quorum.agents.risk.agent import Risk
 from quorum.agents.rules.invariants import is_conserved
 from quorum.agents.rules.money import exact
 from quorum.agents.rules.order import MAX_ATTEMPTS

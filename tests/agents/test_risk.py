@@ -343,6 +343,6 @@ def test_no_approval_exceeds_any_limit(book: Book, day: list[tuple[str, str, flo
 
 def test_the_scene_catches_an_approval_beyond_a_limit() -> None:
     scene = risk_scene(max_position_pct=5.0)
-    risk_of(scene)._exact["max_position_pct"] = Decimal(100)
+    risk_of(scene)._sizer.exact["max_position_pct"] = Decimal(100)
     with pytest.raises(AssertionError):
         scene.send(proposal(1, "long", 100.0))

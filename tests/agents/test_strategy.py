@@ -50,7 +50,7 @@ def test_the_target_position_follows_the_documented_rule(mode: str, fast: bool, 
     for cross, bias, strong, side in product(sides if fast else (0,), biases, (False, True), sides):
         target = expected_target(mode, fast, cross, bias, strong, side, hold_exits)
         for shortable, killed in product((True, False), (True, False)):
-            signal = Signal(bias, int(strong), 0, 0, 0, int(shortable), int(killed), 0)
+            signal = Signal(bias, int(strong), 0, 0, 0, int(shortable), int(killed), 0, 0)
             allowed = 0 if killed or (target == -1 and not shortable) else target
             assert target_of(cross, side, signal, rules) == allowed
 

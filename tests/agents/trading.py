@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
-from quorum.agents.risk import Risk
+from quorum.agents.risk.agent import Risk
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested, OrderRole, Side

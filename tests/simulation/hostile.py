@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.agents.pipeline import Desk
@@ -30,6 +31,8 @@ from quorum.schemas.events.control import (
     RulesChanged,
     TradeConfirmed,
     TradeDeclined,
+    TradeRequested,
+    TradeWithdrawn,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
@@ -367,6 +370,29 @@ def scenario_of(seed: int) -> Scenario:
         rows += _stalled(late, [*_rows(random, index, walk, bars, interval_ns, late_ns)], last_at)
     book = _book(random, sections, minutes)
     return Scenario(seed, book, frame_of(rows, names), _commands(random, last_at), _backlogs(late, last_at))
+
+
+def with_manual_trades(scenario: Scenario) -> Scenario:
+    """Return a scenario in which an operator also requests and withdraws trades, some of them absurd."""
+    random, frame, commands = Random(f"{scenario.seed}/manual"), scenario.frame, list(scenario.commands)
+    for number in range(random.choice((5, 20, 60))):
+        row, target = random.randrange(len(frame)), random.choice(("long", "short", "flat"))
+        at = frame.observed_at.item(row) + random.choice((0, 1, 30)) * NS_PER_S
+        price, side = frame.values.item(row, 0), 1 if target == "long" else -1
+        instrument = scenario.book.instruments[frame.instrument.item(row)]
+        terms: dict[str, Any] = {"target": target, "needs_confirmation": random.random() < 0.5}
+        if target != "flat":
+            terms["max_quantity"] = _maybe(random, 0.5, *(instrument.lot_size * n / 2 for n in (1, 7, 2_001, 10**9)))
+            for name, chance, away in (("stop", 0.8, -side), ("target", 0.3, side), ("limit", 0.3, -side / 10)):
+                levels = (price * (1 + away * part) for part in (-0.01, 0.002, 0.02, 0.05, 0.2, 0.9))
+                terms[f"{name}_price"] = _maybe(random, chance, *levels)
+        sender: dict[str, Any] = {"key": "hostile", "operator": "ann", "occurred_at": at, "observed_at": at}
+        commands.append(TradeRequested(id=f"request-{number}", instrument=instrument.id, **sender, **terms))
+        if random.random() < 0.3:
+            sender["occurred_at"] = sender["observed_at"] = at + random.choice((0, 10, 200)) * NS_PER_S
+            commands.append(TradeWithdrawn(id=f"withdrawal-{number}", request=f"request-{number}", **sender))
+    book = replace(scenario.book, risk=replace(scenario.book.risk, manual_trades=True))
+    return scenario._replace(book=book, commands=sorted(commands, key=lambda command: command.observed_at))
 
 
 def run(scenario: Scenario) -> Run:

@@ -68,7 +68,10 @@ class Intents:
 
     def process(self, event: Event, checker: Checker) -> None:
         """Process one event after the checker has processed it."""
-        if isinstance(event, BarClosed):
+        if getattr(event, "request", ""):  # a manual trade suspends the strategy, but only once it is approved
+            if isinstance(event, TradeApproved):
+                self._calls[event.instrument].followed = False
+        elif isinstance(event, BarClosed):
             self._on_bar(event, self._calls[event.key], checker)
         elif isinstance(event, TradeTicked | QuoteTicked):
             self._calls[event.key].followed = False

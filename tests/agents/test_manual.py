@@ -1,0 +1,210 @@
+"""Manual trades: what is refused, what waits for a person, and how the strategy stands aside."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.bulk.desk import Saved
+from quorum.agents.pipeline import Desk
+from quorum.agents.running import continued
+from quorum.agents.series.evaluate import NO_CODE
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.operations import AlertRaised
+from quorum.strategies.runtime import REPLAY
+from tests.agents.answers import canceled, filled
+from tests.agents.builders import BTC, ETH, at, backlog, bar, confirm, decline, kill, make_input, pause, rules
+from tests.agents.scene import Scene, all_of, cancels, kinds, only
+from tests.agents.trading import RISING, fill_all, orders_in, risk_scene, scene_of, targets, working
+from tests.strategies.rules import rule_book, rule_file
+
+STOPS = {"long": 90.0, "short": 120.0, "flat": None}
+TURN = [99.0, 97.0, 95.0]
+
+
+def request(minutes: float, target: str, **fields: Any) -> TradeRequested:
+    terms = {"instrument": BTC, "target": target, "stop_price": STOPS[target]} | fields
+    return make_input(TradeRequested, minutes, "book", operator="ann", **terms)
+
+
+def withdrawal(minutes: float, request: str) -> TradeWithdrawn:
+    return make_input(TradeWithdrawn, minutes, "book", operator="ann", request=request)
+
+
+def long_by_strategy() -> Scene:
+    scene = scene_of("advisory", models=0, risk={"manual_trades": True})
+    fill_all(scene, scene.market(RISING))
+    assert scene.desk.portfolio.quantity(0) > 0
+    return scene
+
+
+def short_by_hand() -> Scene:
+    scene = long_by_strategy()
+    fill_all(scene, scene.send(request(4, "short")))
+    assert scene.desk.portfolio.quantity(0) < 0
+    return scene
+
+
+def waiting(scene: Scene, target: str) -> ConfirmationRequested:
+    answers = scene.send(request(4, target, needs_confirmation=True))
+    assert kinds(answers) == ["TradeProposed", "ConfirmationRequested"]
+    return only(ConfirmationRequested, answers)
+
+
+def refusal(scene: Scene, command: Event) -> str:
+    [alert] = scene.send(command)
+    assert isinstance(alert, AlertRaised)
+    assert alert.refuses == command.id
+    return alert.text
+
+
+@pytest.mark.parametrize(
+    ("command", "why"),
+    [
+        (request(4, "short", instrument=ETH), "does not trade ETH"),
+        (replace(request(4, "flat"), occurred_at=at(2)), "over 60 s"),
+        (request(4, "flat", max_quantity=Decimal(1)), "whole position"),
+        (request(4, "long"), "cannot add"),
+        (request(4, "short", stop_price=None), "needs a stop"),
+        (request(4, "short", limit_price=1e12), "give a nearer one"),
+        (withdrawal(4, "unknown"), "was not withdrawn"),
+    ],
+)
+def test_a_command_that_makes_no_sense_is_refused(command: Event, why: str) -> None:
+    assert why in refusal(long_by_strategy(), command)
+
+
+def test_a_book_that_is_not_ready_refuses() -> None:
+    assert "risk.manual_trades" in refusal(risk_scene(), request(1, "long"))
+    assert "`closing`" in refusal(
+        risk_scene(100.0, {"id": BTC, "closing": True}, manual_trades=True), request(1, "long")
+    )
+    scene = scene_of("consensus", risk={"manual_trades": True}, strategy={"stop_atr": 2.0})
+    assert "no price" in refusal(scene, request(0, "long"))
+    scene.market([100.0])
+    assert "more bars" in refusal(scene, request(1, "long"))
+
+
+@pytest.mark.parametrize(("most", "quantity"), [(None, "50"), (Decimal(10**9), "50"), (Decimal("1.2349"), "1.234")])
+def test_an_entry_is_cut_to_the_limits_and_to_its_maximum(most: Decimal | None, quantity: str) -> None:
+    scene = risk_scene(manual_trades=True, max_position_pct=5.0)
+    orders = orders_in(scene.send(request(1, "long", max_quantity=most)))
+    assert orders["entry"].quantity == orders["stop"].quantity == Decimal(quantity)
+
+
+@pytest.mark.parametrize(("stop", "is_used"), [(None, False), (60.0, False), (102.5, True)])
+def test_a_request_can_only_tighten_the_books_stop(stop: float | None, is_used: bool) -> None:
+    scene = scene_of("consensus", risk={"manual_trades": True}, strategy={"stop_atr": 2.0})
+    scene.market(RISING)
+    approval = only(TradeApproved, scene.send(request(4, "long", stop_price=stop)))
+    assert (bool(approval.stop_price), bool(approval.stop_distance)) == (is_used, not is_used)
+
+
+def test_a_denied_reversal_closes_nothing_but_a_paused_book_can_go_flat() -> None:
+    scene = long_by_strategy()
+    scene.send(pause(4))
+    assert kinds(scene.send(request(4, "short"))) == ["TradeProposed", "TradeRejected"]
+    assert list(orders_in(scene.send(request(4, "flat")))) == ["exit"]
+
+
+@pytest.mark.parametrize(("target", "roles"), [("flat", ["exit"]), ("short", ["exit", "stop", "entry"])])
+def test_even_the_exit_waits_for_a_person(target: str, roles: list[str]) -> None:
+    scene = long_by_strategy()
+    asked = waiting(scene, target)
+    assert (asked.side, asked.target, asked.closes) == ("sell", target, scene.desk.portfolio.quantity(0))
+    assert list(orders_in(scene.send(confirm(5, asked.id)))) == roles
+
+
+@pytest.mark.parametrize("target", ["flat", "short"])
+def test_the_strategy_goes_on_while_a_request_waits(target: str) -> None:
+    scene, undisturbed = long_by_strategy(), long_by_strategy()
+    asked = waiting(scene, target)
+    ids = [event.id for event in undisturbed.market(TURN, 5)]
+    assert [event.id for event in scene.market(TURN, 5)] == ids != []
+    assert only(TradeRejected, scene.send(confirm(8, asked.id))).reason == "the position has changed since"
+
+
+def test_a_declined_request_leaves_no_trace_in_a_book_with_its_own_rule() -> None:
+    scene = Scene(rule_book(rule_file("return LONG"), risk={"manual_trades": True}), REPLAY)
+    fill_all(scene, scene.market(RISING))
+    before = [agent.snapshot() for agent in scene.desk.agents]
+    assert kinds(scene.send(decline(4, waiting(scene, "flat").id))) == ["TradeRejected"]
+    assert [agent.snapshot() for agent in scene.desk.agents] == before
+
+
+@pytest.mark.parametrize(
+    ("target", "event", "minutes", "reason"),
+    [
+        ("short", pause(5), 6, "paused"),
+        ("short", kill(5), 6, "kill switch"),
+        ("short", bar(5, 121.0), 6, "the price has passed the stop"),
+        ("flat", backlog(5, 60), 6, "breaker"),
+        ("flat", bar(5, 104.0), 10, "not confirmed in time"),
+    ],
+)
+def test_a_confirmation_checks_everything_again(target: str, event: Event, minutes: float, reason: str) -> None:
+    scene = long_by_strategy()
+    answers = scene.send(event, confirm(minutes, waiting(scene, target).id))
+    assert only(TradeRejected, answers).reason == reason
+    assert not any(approval.request for approval in all_of(TradeApproved, answers))
+
+
+def test_a_confirmed_entry_is_cut_to_new_limits() -> None:
+    scene = risk_scene(manual_trades=True)
+    asked = waiting(scene, "long")
+    assert only(TradeApproved, scene.send(rules(4, max_position_pct=1.0), confirm(5, asked.id))).quantity == 10
+
+
+def test_a_waiting_request_can_be_withdrawn_but_not_swapped() -> None:
+    scene = long_by_strategy()
+    asked = waiting(scene, "flat")
+    second = scene.send(request(4, "short", needs_confirmation=True))
+    assert only(TradeRejected, second).reason == "another request awaits confirmation"
+    assert only(TradeRejected, scene.send(withdrawal(5, asked.request))).reason == "withdrawn"
+    assert "too late" in refusal(scene, confirm(5, asked.id))
+
+
+def test_a_withdrawal_cancels_the_rest_of_the_entry_and_keeps_the_stop() -> None:
+    scene, command = risk_scene(manual_trades=True), request(1, "long", limit_price=99.0)
+    entry = orders_in(scene.send(command))["entry"]
+    assert cancels(scene.send(filled(entry, 99, "1"), withdrawal(2, command.id), canceled(entry, 2))) == {entry.id}
+    assert "was not withdrawn" in refusal(scene, withdrawal(3, command.id))
+    assert working(scene, "stop") == {"stop": "sell"}
+
+
+def test_the_strategy_leaves_a_manual_position_alone_but_the_kill_switch_does_not() -> None:
+    scene = short_by_hand()
+    assert targets(scene.market([104.0, *TURN, *RISING], 5)) == []
+    assert list(orders_in(scene.send(kill(13)))) == ["exit"]
+
+
+@pytest.mark.parametrize("is_manual", [False, True])
+def test_after_a_manual_exit_the_strategy_waits_for_a_new_signal(is_manual: bool) -> None:
+    scene = short_by_hand() if is_manual else long_by_strategy()
+    fill_all(scene, scene.send(request(4, "flat")))
+    assert targets(scene.market([104.0, 105.0], 5)) == []
+    assert targets(scene.market(TURN, 7)) == ["short"]
+
+
+@pytest.mark.parametrize(("is_allowed", "proposed"), [(True, []), (False, ["long"])])
+def test_new_settings_keep_a_manual_position_unless_they_forbid_it(is_allowed: bool, proposed: list[str]) -> None:
+    before = short_by_hand().desk
+    [btc], risk = before.book.instruments, replace(before.book.risk, manual_trades=is_allowed)
+    desk = continued(before, replace(before.book, instruments=(replace(btc, id=ETH), btc), risk=risk), NO_CODE)
+    assert targets(desk.apply(bar(5, 104.0))) == proposed
+
+
+def test_a_snapshot_from_before_manual_trades_is_restored() -> None:
+    old = long_by_strategy().desk
+    expected, desk = old.snapshot(), Desk(old.book)
+    old.strategy.state.signals = old.strategy.state.signals[:, :8]
+    saved = msgspec.msgpack.decode(old.snapshot(), type=Saved)
+    del saved.agents["manual"]
+    desk.restore(msgspec.msgpack.encode(saved))
+    assert desk.snapshot() == expected

@@ -1,0 +1,71 @@
+"""Manual trades in hostile markets: the limits hold, every command is answered, and bulk equals single."""
+
+from __future__ import annotations
+
+from functools import cache
+
+import pytest
+
+from quorum.agents.pipeline import Desk
+from quorum.schemas.base import Event
+from quorum.schemas.codec import decode, encode
+from quorum.schemas.events.control import TradeConfirmed, TradeRequested, TradeWithdrawn
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from tests.agents.scene import all_of
+from tests.simulation.checker import violations
+from tests.simulation.hostile import INPUTS, Run, run, scenario_of, with_manual_trades
+
+SEEDS = range(30)
+
+
+@cache
+def came_of(seed: int) -> Run:
+    return run(with_manual_trades(scenario_of(seed)))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_manual_trades_keep_to_the_limits_and_to_their_requests(seed: int) -> None:
+    scenario, events = came_of(seed)
+    assert violations(scenario.book, events) == []
+    by_id, causes = {event.id: event for event in events}, {event.cause for event in events}
+    for event in events:
+        if isinstance(event, TradeRequested | TradeWithdrawn | TradeProposed | TradeConfirmed):
+            assert event.id in causes, "it was not answered"
+        elif isinstance(event, ConfirmationRequested):
+            assert decode(encode(event)) == event
+        elif isinstance(event, TradeApproved) and event.request:
+            request = by_id[event.request]
+            assert isinstance(request, TradeRequested)
+            assert not request.needs_confirmation or isinstance(by_id[event.cause], TradeConfirmed)
+            if not event.reduce_only:
+                assert event.stop_price or event.stop_distance
+                assert event.quantity <= (request.max_quantity or event.quantity)
+        elif isinstance(event, CancelRequested) and isinstance(withdrawal := by_id.get(event.cause), TradeWithdrawn):
+            order = by_id[event.order]
+            assert isinstance(order, OrderRequested)
+            assert (order.role, getattr(by_id[order.approval], "request", "")) == ("entry", withdrawal.request)
+
+
+def test_the_seeds_cover_each_kind_of_manual_trade() -> None:
+    events = [event for seed in SEEDS for event in came_of(seed).events]
+    approved = [each for each in all_of(TradeApproved, events) if each.request]
+    assert len({(each.side, each.reduce_only, each.cause == each.proposal) for each in approved}) == 8
+    assert any(each.clamps for each in approved)
+    assert "withdrawn" in {each.reason for each in all_of(CancelRequested, events)}
+    assert {"withdrawn", "breaker", "declined"} <= {
+        each.reason for each in all_of(TradeRejected, events) if each.request
+    }
+
+
+@pytest.mark.parametrize("seed", SEEDS[:8])
+def test_one_event_at_a_time_with_restarts_gives_the_same_log(seed: int) -> None:
+    scenario, events = came_of(seed)
+    desk, derived = Desk(scenario.book), list[Event]()
+    for event in events:
+        if type(event) in INPUTS:
+            derived += desk.apply(event)
+        if isinstance(event, TradeRequested | TradeConfirmed):
+            saved, desk = desk.snapshot(), Desk(scenario.book)
+            desk.restore(saved)
+    assert derived == [event for event in events if type(event) not in INPUTS]

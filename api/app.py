@@ -10,7 +10,7 @@ from fastapi import FastAPI
 from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
 from quorum.api.reference import openapi
-from quorum.api.routes import commands, me, stream
+from quorum.api.routes import books, commands, inbox, me, overview, stream
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
@@ -20,6 +20,9 @@ ROUTERS = (
     login.router,
     openapi.router,
     me.router,
+    overview.router,
+    books.router,
+    inbox.router,
     commands.router,
     stream.router,
 )

@@ -10,6 +10,7 @@ QuorumError
 ├── VenueError        an exchange cannot be reached, or does not answer a request
 ├── QueryError        a query cannot be run
 ├── DatabaseError     a PostgreSQL server cannot be reached
+├── NotFoundError     a request names a book or an event that does not exist
 ├── KafkaError        a Kafka cluster cannot be reached, or a setting is invalid
 ├── StoppedError      an agent raised an exception: the book stopped and skipped nothing
 └── DivergedError     a rebuilt log differs from the recorded one
@@ -80,6 +81,10 @@ class DatabaseError(QuorumError):
     """A PostgreSQL server cannot be reached, or the connection is lost. The message contains no password."""
 
     exit_code = 3
+
+
+class NotFoundError(QuorumError):
+    """A request names a book or an event that does not exist."""
 
 
 class KafkaError(QuorumError):

@@ -1,0 +1,190 @@
+"""One book over time: its state after any journal entry, its events, its chart, and why it did or did not trade."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+from fastapi import APIRouter, Depends, Path, Query
+
+from quorum.api.routes.overview import Health, health_of
+from quorum.api.wire import Json, Served, returns
+from quorum.replay.timeline.causes import Chain, Entry, chain_of, entry_of
+from quorum.replay.timeline.chart import Chart, chart_of
+from quorum.replay.timeline.state import BookState
+from quorum.replay.timeline.timeline import Timeline
+from quorum.replay.timeline.why_not import WhyNot, why_not
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import NotFoundError
+from quorum.schemas.events import accounting, decisions, execution
+from quorum.schemas.fields import LATEST_NS
+from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
+
+router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
+Group = Literal["decisions", "orders", "votes", "texts", "all"]
+SHOWN_SETTINGS = (
+    "name currency cash instruments features analysts consensus strategy risk breakers venue budget".split()
+)
+"""`models` is missing, because it contains paths and addresses."""
+
+
+def _in_topics(*topics: str) -> tuple[type[Event], ...]:
+    return tuple(kind for kind in EVENT_TYPES if TOPIC_OF[kind] in topics)
+
+
+_VETTING = decisions.NewsVetted, decisions.NewsFlagged, decisions.NewsDiscarded
+GROUPS: dict[Group, tuple[type[Event], ...]] = {
+    "decisions": (*_in_topics("control", "proposals", "risk-decisions", "alerts", "books"), execution.OrderFilled),
+    "orders": (*_in_topics("orders", "fills"), accounting.PositionChanged),
+    "votes": tuple(kind for kind in _in_topics("verdicts", "signals") if kind not in _VETTING),
+    "texts": (*_in_topics("tweets", "news"), *_VETTING),
+    "all": EVENT_TYPES,
+}
+BookId = Annotated[str, Path(description="An id from /api/v1/books, such as `live:btc` or `run:demo`.")]
+Seq = Annotated[int | None, Query(ge=0, le=2**53, description="A position in the book's journal.")]
+Time = Annotated[int | None, Query(ge=0, le=LATEST_NS, description="A time in ns since the epoch.")]
+
+
+async def _timeline(book: BookId, sources: Served) -> Timeline:
+    return await sources.open(book)
+
+
+Opened = Annotated[Timeline, Depends(_timeline)]
+
+
+async def _position(timeline: Opened, seq: Seq = None, at: Time = None) -> int:
+    """Return the journal entry that a request means: `seq`, the last one by the time `at`, or else the newest."""
+    if seq is None:
+        seq = timeline.last_seq if at is None else timeline.seq_at(at)
+    return min(max(seq, timeline.first_seq), timeline.last_seq)
+
+
+Position = Annotated[int, Depends(_position)]
+
+
+class Moment(msgspec.Struct, frozen=True, kw_only=True):
+    """A book's state after one journal entry, and where that is in the log."""
+
+    id: str
+    state: BookState
+    first_seq: int
+    last_seq: int
+    first_at: int
+    last_at: int
+    previous_decision: int | None
+    """Position of the nearest earlier event in the group `decisions`."""
+    next_decision: int | None
+    health: Health | None
+    """Null for a run."""
+    caveats: list[str]
+
+
+class Events(msgspec.Struct, frozen=True, kw_only=True):
+    """Events in log order."""
+
+    entries: list[Entry]
+
+
+class Settings(msgspec.Struct, frozen=True, kw_only=True):
+    """Settings by section, including defaults. Code is represented by the name of its file."""
+
+    settings: dict[str, Any]
+
+
+@router.get("/state", **returns(Moment))
+async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Position) -> Json:
+    """Return positions, working orders, votes and everything pending after a journal entry, by default the newest.
+
+    A position outside the loaded log is moved to its nearer end; `state.seq` says which entry is shown.
+    """
+    first = min(timeline.first_seq, timeline.last_seq)
+    earlier, later = timeline.up_to(seq - 1, 1, GROUPS["decisions"]), timeline.after(seq, 1, GROUPS["decisions"])
+    health = health_of(sources, sources.find(book))
+    moment = Moment(
+        id=book,
+        state=timeline.state_at(seq),
+        first_seq=first,
+        last_seq=timeline.last_seq,
+        first_at=timeline.time_at(first),
+        last_at=timeline.now,
+        previous_decision=earlier[0].seq if earlier and earlier[0].seq >= first else None,
+        next_decision=later[0].seq if later else None,
+        health=health,
+        caveats=[sources.problem, *timeline.caveats] if health and sources.problem else timeline.caveats,
+    )
+    return Json(moment)
+
+
+@router.get("/events", **returns(Events))
+async def list_events(
+    timeline: Opened,
+    until: Seq = None,
+    after: Seq = None,
+    group: Group = "all",
+    limit: Annotated[int, Query(ge=1, le=500)] = 50,
+) -> Json:
+    """List the last events up to position `until`, or the first ones after position `after`.
+
+    A page never splits a journal entry, so it may exceed `limit`, and paging by position misses nothing. Market data
+    and clock ticks are not listed.
+    """
+    types, last = GROUPS[group], timeline.last_seq if until is None else min(until, timeline.last_seq)
+    page = timeline.up_to(last, limit, types) if after is None else timeline.after(after, limit, types)
+    seqs = sorted({event.seq for event in page if event.seq <= last})
+    events = [event for seq in seqs for event in timeline.between(seq, seq, Event) if type(event) in types]
+    return Json(Events(entries=[entry_of(timeline, event) for event in events]))
+
+
+@router.get("/why", **returns(Chain))
+async def explain_event(
+    timeline: Opened, event: Annotated[str, Query(max_length=500, description="Its id.")], seq: Seq = None
+) -> Json:
+    """Return an event's chain of causes, down to the texts and prices that the models saw, and what came of it.
+
+    Give `seq` for a market event, or for a text whose id another event has too.
+    """
+    found = None if seq is None else timeline.at(seq, event)
+    found = found or timeline.get(event)
+    if found is None:
+        raise NotFoundError(f"the loaded log has no event with the id {event[:80]!r}")
+    return Json(chain_of(timeline, found))
+
+
+@router.get("/why-not", **returns(WhyNot))
+async def explain_standstill(timeline: Opened, seq: Position) -> Json:
+    """Return what kept the book from opening a position after a journal entry, by instrument."""
+    return Json(why_not(timeline, seq))
+
+
+@router.get("/chart", **returns(Chart))
+async def get_chart(
+    timeline: Opened,
+    instrument: Annotated[str, Query(max_length=200, description="Default: the book's first.")] = "",
+    start: Time = None,
+    end: Time = None,
+    candles: Annotated[int, Query(ge=10, le=5_000, description="About how many candles to return at most.")] = 1_000,
+) -> Json:
+    """Return candles, fills, stops, halts, equity and drawdown of a time span, by default of the whole loaded log."""
+    known = list(dict.fromkeys((*(each.id for each in timeline.book.instruments), *timeline.market)))
+    if instrument and instrument not in known:
+        raise NotFoundError(f"the book has no instrument {instrument[:80]!r}, only {', '.join(known)}")
+    first, last = timeline.time_at(timeline.first_seq), timeline.now
+    end = last if end is None else min(max(end, first), last)
+    return Json(chart_of(timeline, instrument or known[0], min(max(start or 0, first), end), end, candles))
+
+
+@router.get("/settings", **returns(Settings))
+async def get_settings(timeline: Opened, seq: Position) -> Json:
+    """Return the book's settings after a journal entry. Limits that operators changed since are in its state."""
+    book: Book = timeline.book_at(seq)
+    return Json(Settings(settings={name: _plain(getattr(book, name)) for name in SHOWN_SETTINGS}))
+
+
+def _plain(value: object) -> object:
+    if isinstance(value, Code):
+        return str(value)
+    if isinstance(value, msgspec.Struct):
+        return {name: _plain(each) for name, each in msgspec.structs.asdict(value).items()}
+    return [_plain(each) for each in value] if isinstance(value, tuple) else value

@@ -1,0 +1,125 @@
+"""What needs a person's attention: trades and texts that wait, alerts, gaps in the data, and refused records."""
+
+from __future__ import annotations
+
+import time
+from operator import attrgetter
+from typing import Annotated
+
+import msgspec
+import numpy as np
+from fastapi import APIRouter, Query
+
+from quorum.api.wire import Json, Served, returns
+from quorum.replay.timeline.causes import Entry
+from quorum.replay.timeline.describe import describe
+from quorum.replay.timeline.timeline import Timeline
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+
+router = APIRouter(prefix="/api/v1", tags=["inbox"])
+MAX_ITEMS, MAX_GAPS = 200, 10
+
+
+class Item(Entry, frozen=True, kw_only=True):
+    """An event of the book with the id `book`, which is empty for an alert about the cluster."""
+
+    book: str
+    subject: Entry | None = None
+    """The proposal that waits for confirmation, or the text that was flagged."""
+
+
+class Gap(msgspec.Struct, frozen=True):
+    """A time without market data in which at least one bar was due. Closed markets count too."""
+
+    start: int
+    end: int
+
+
+class Coverage(msgspec.Struct, frozen=True, kw_only=True):
+    """The market data that a book has seen of one instrument, in the loaded part of its log."""
+
+    book: str
+    instrument: str
+    events: int
+    start: int
+    end: int
+    covered_pct: float
+    gaps: int
+    longest_gaps: list[Gap]
+
+
+class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
+    """A record that was refused. `quorum dead-letters` has all of its bytes."""
+
+    at: int
+    position: str
+    reason: str
+    excerpt: str
+
+
+class Inbox(msgspec.Struct, frozen=True, kw_only=True):
+    """Trades and texts are listed oldest first, alerts and dead letters newest first."""
+
+    trades: list[Item] = []
+    texts: list[Item] = []
+    alerts: list[Item] = []
+    coverage: list[Coverage] = []
+    dead_letters: list[DeadLetter] = []
+
+
+@router.get("/inbox", **returns(Inbox))
+async def get_inbox(
+    sources: Served, book: Annotated[str, Query(description="Id of a book or run. Default: all live books.")] = ""
+) -> Json:
+    """List what waits for a person, alerts, data coverage and dead letters. A run shows what waited at its end."""
+    inbox, live = Inbox(), {each.name: each for each in sources.all() if each.kind == "live"}
+    for source in [sources.find(book)] if book else live.values():
+        timeline = await sources.open(source.id)
+        state = timeline.state_at(timeline.last_seq)
+        now = time.time_ns() if source.kind == "live" and state.status != "retired" else state.at
+        for asked in (each for each in state.confirmations if each.expires_at > now):
+            inbox.trades.append(_item(source.id, asked, timeline.get(asked.proposal)))
+        for flagged in [each for each in state.flagged if each.expires_at >= now][:MAX_ITEMS]:
+            inbox.texts.append(_item(source.id, flagged, timeline.at(flagged.seq, flagged.cause)))
+        if not timeline.is_sampled:
+            inbox.coverage.extend(_coverage(source.id, timeline, each.id, now) for each in timeline.book.instruments)
+        if source.kind == "run":
+            alerts: list[Event] = timeline.up_to(timeline.last_seq, MAX_ITEMS, (AlertRaised, ProcessingFailed))
+            inbox.alerts.extend(_item(source.id, each) for each in reversed(alerts))
+    if sources.follower and (not book or sources.find(book).kind == "live"):
+        for alert in sorted(sources.follower.alerts, key=attrgetter("observed_at"), reverse=True):
+            id = live[alert.book].id if alert.book in live else ""
+            if not book or id in (book, ""):
+                inbox.alerts.append(_item(id, alert))
+        for each in reversed(sources.follower.dead_letters):
+            excerpt = each.payload.decode(errors="replace")
+            letter = DeadLetter(at=each.observed_at, position=each.position, reason=each.reason, excerpt=excerpt)
+            inbox.dead_letters.append(letter)
+    return Json(inbox)
+
+
+def _item(book: str, event: Event, subject: Event | None = None) -> Item:
+    about = None if subject is None else Entry(event=subject, sentence=describe(subject))
+    return Item(book=book, event=event, sentence=describe(event), subject=about)
+
+
+def _coverage(book: str, timeline: Timeline, instrument: str, now: int) -> Coverage:
+    start, prices = timeline.time_at(timeline.first_seq), timeline.market.get(instrument)
+    times = np.concatenate(([start], prices.times, [now])) if prices else np.array([start, now])
+    bar_ns = (prices.shortest_bar_ns if prices else 0) or timeline.book.features.bar_s * NS_PER_S
+    pauses = np.diff(times)
+    gaps = np.flatnonzero(pauses > 1.5 * bar_ns)
+    longest = gaps[np.argsort(-pauses[gaps], kind="stable")[:MAX_GAPS]]
+    return Coverage(
+        book=book,
+        instrument=instrument,
+        events=len(times) - 2,
+        start=start,
+        end=now,
+        covered_pct=max(0.0, 100.0 - 100.0 * int((pauses[gaps] - bar_ns).sum()) / max(1, now - start))
+        if prices
+        else 0.0,
+        gaps=len(gaps),
+        longest_gaps=[Gap(times.item(i), times.item(i + 1)) for i in longest],
+    )

@@ -1,0 +1,110 @@
+"""All live books and runs at a glance."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import msgspec
+from fastapi import APIRouter
+
+from quorum.api.sources import Source, Sources
+from quorum.api.wire import Json, Served, returns
+from quorum.replay.report.results import Ended
+from quorum.replay.rundir import SUMMARY
+from quorum.replay.timeline.state import BookState
+from quorum.schemas.codec import UNREADABLE
+from quorum.streams.ops.bookview import State
+
+router = APIRouter(prefix="/api/v1", tags=["books"])
+
+
+class Health(msgspec.Struct, frozen=True, kw_only=True):
+    """How a live book is doing now, by the server's clock."""
+
+    status: State
+    """Adds `behind` and `no worker` to the status in the log, which cannot know that it has stopped growing."""
+    now: int
+    lag: int | None
+    """Journal entries that the desk has not processed."""
+    data_age_ns: int | None
+    """Age of the oldest of its instruments' last prices; null if one has none."""
+    is_stale: bool
+    """Whether a price is too old for risk to approve an entry."""
+
+
+class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
+    """A book on Kafka."""
+
+    id: str
+    health: Health
+    state: BookState
+
+
+class RunSummary(Ended, kw_only=True):
+    """The headline figures of `summary.json`."""
+
+    metrics: dict[str, float | None] = msgspec.field(default_factory=dict)
+
+
+class Run(msgspec.Struct, frozen=True, kw_only=True):
+    """A folder that a replay wrote."""
+
+    id: str
+    name: str
+    summary: RunSummary | None
+    """Null if the run did not complete."""
+
+
+class Books(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that the server shows."""
+
+    live: list[LiveBook]
+    runs: list[Run]
+    problems: list[str]
+    """Reasons why the live books may be out of date or incomplete."""
+
+
+@router.get("/books", **returns(Books))
+async def list_books(sources: Served) -> Json:
+    """List the live books with their current state, and the runs with their results."""
+    live, runs = [], []
+    for source in sources.all():
+        if source.folder:
+            runs.append(Run(id=source.id, name=source.name, summary=_summary(source.folder)))
+        elif health := health_of(sources, source):
+            timeline = await sources.open(source.id)
+            live.append(LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq)))
+    return Json(Books(live=live, runs=runs, problems=_problems(sources, {each.state.book for each in live})))
+
+
+def health_of(sources: Sources, source: Source) -> Health | None:
+    """Return the health of a live book, or None for a run."""
+    if source.kind != "live" or sources.follower is None:
+        return None
+    timeline, view = sources.follower.timelines[source.name], sources.follower.overview.books[source.name]
+    now, state = time.time_ns(), timeline.state_at(timeline.last_seq)
+    priced_at = min(each.priced_at or 0 for each in state.instruments)
+    status = view.state(now)
+    return Health(
+        status=state.status if status == "running" else status,
+        now=now,
+        lag=view.lag,
+        data_age_ns=max(0, now - priced_at) if priced_at else None,
+        is_stale=now - priced_at > state.max_price_age_ns,
+    )
+
+
+def _problems(sources: Sources, shown: set[str]) -> list[str]:
+    problems = [sources.problem] if sources.problem else []
+    if follower := sources.follower:
+        for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
+            problems.append(f"Book {name} is not shown: {follower.unreadable.get(name, 'no desk has started it')}.")  # noqa: PERF401
+    return problems
+
+
+def _summary(folder: Path) -> RunSummary | None:
+    try:
+        return msgspec.json.decode((folder / SUMMARY).read_bytes(), type=RunSummary)
+    except (OSError, *UNREADABLE):
+        return None

@@ -1,0 +1,138 @@
+"""Describes any event in one sentence. Sentences may quote outside text, so whoever shows them must escape them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any
+
+from quorum.agents.consensus import takes_side
+from quorum.replay.formats import moment, number, percent, price, signed, span
+from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.events import accounting, control, decisions, execution, market, operations, texts, verdicts
+
+MAX_CHARS = 400
+_BREAKER_UNITS = {"drawdown": " %", "daily_loss": " %", "flash_move": " %", "losing_streak": "", "model_outage": ""}
+_NO_SIGNAL = {
+    "disagreement": "the models disagree",
+    "no_quorum": "too few models answered",
+    "abstained": "too few models took a side",
+}
+_FLAGGED = {
+    "no_price_move": "prices do not show what it claims",
+    "injection": "it reads like an instruction to a model",
+    "uncorroborated": "no second source makes its claim",
+}
+
+
+def describe(event: Event) -> str:
+    """Return one sentence on what happened."""
+    sentence = _SENTENCES.get(type(event), _by_name)(event)
+    return sentence if len(sentence) <= MAX_CHARS else f"{sentence[: MAX_CHARS - 1]}…"
+
+
+def _by_name(event: Event) -> str:
+    """Describe an event by its type, which reads as a sentence: `BookPaused` becomes "Book paused by ann: lunch"."""
+    name = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", type(event).__name__).capitalize()
+    by = f" by {event.operator}" if isinstance(event, control.Command) else ""
+    return _with(name + by, getattr(event, "reason", "") or getattr(event, "error", ""))
+
+
+def _with(sentence: str, detail: str) -> str:
+    return f"{sentence}: {detail}" if detail else sentence
+
+
+def _words(name: str) -> str:
+    return name.replace("_", " ")
+
+
+def _vote(vote: decisions.Vote) -> str:
+    said = f"{vote.action} {vote.confidence:.2f}" if takes_side(vote) else _words(vote.failure) or "abstains"
+    return f"{vote.model} {said}"
+
+
+def _verdict(e: verdicts.VerdictGiven) -> str:
+    abstains = e.action == "HOLD" and not e.confidence
+    return _with(f"{e.model} {'abstains' if abstains else f'says {e.action} ({e.confidence:.2f})'}", e.reasoning)
+
+
+def _approval(e: decisions.TradeApproved) -> str:
+    cuts = ", ".join(f"{each.limit} cut {number(each.before)} to {number(each.after)}" for each in e.clamps)
+    what = "an exit" if e.reduce_only else "an entry"
+    return _with(f"Risk approved {what} to {e.side} {e.quantity:f} {e.instrument}", cuts)
+
+
+def _rejection(e: decisions.TradeRejected) -> str:
+    details = [f"{e.limit} is {e.limit_value}", f"measured {e.value}"] if e.limit_value else [e.limit, e.value]
+    detail = ", ".join(filter(None, details))
+    return f"Risk rejected a trade in {e.instrument}: {e.reason}{f' ({detail})' if detail else ''}"
+
+
+def _breaker(e: decisions.BreakerTripped) -> str:
+    unit = _BREAKER_UNITS.get(e.rule)
+    measured = "" if unit is None else f" at {round(e.value, 2):g}{unit} (limit {e.limit:g}{unit})"
+    until = f"{moment(e.until)} UTC" if e.until else "an operator resumes the book"
+    return _with(f"The {_words(e.rule)} breaker tripped{measured} and blocks entries until {until}", e.reason)
+
+
+def _order(e: execution.OrderRequested) -> str:
+    level = e.trigger_price or e.limit_price
+    away = f"{price(e.trigger_distance)} from the entry price" if e.trigger_distance else "the market"
+    return f"{e.role.capitalize()} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}"
+
+
+def _position(e: accounting.PositionChanged) -> str:
+    held = f"{'long' if e.quantity > 0 else 'short'} {abs(e.quantity):f} at {price(e.average_price)}"
+    realised = f"; realized {signed(e.realised_pnl)} before fees" if e.realised_pnl else ""
+    return f"{e.instrument} is {held if e.quantity else 'flat'}{realised}"
+
+
+def _wanted(e: decisions.PositionWanted) -> str:
+    side = "long" if e.position > 0 else "short" if e.position else "flat"
+    return _with(f"The rule wants {e.instrument} {side}", e.reason)
+
+
+_SENTENCES: dict[type[Event], Callable[[Any], str]] = {
+    market.BarClosed: lambda e: f"{e.key} closed at {price(e.close)} (low {price(e.low)}, high {price(e.high)})",
+    market.TradeTicked: lambda e: f"{e.key} traded at {price(e.price)}",
+    market.QuoteTicked: lambda e: f"{e.key} was quoted at {price(e.bid)} / {price(e.ask)}",
+    texts.TweetPosted: lambda e: f"Post by {e.author}: “{e.text}”",
+    texts.NewsPublished: lambda e: f"News from {e.source}: “{e.title}”",
+    decisions.NewsVetted: lambda e: f"A text from {e.source} passed the checks (sentiment {signed(e.sentiment)})",
+    decisions.NewsDiscarded: lambda e: f"A text from {e.source} was dropped: {_words(e.reason)}",
+    decisions.NewsFlagged: lambda e: f"A text from {e.source} was withheld: {_FLAGGED[e.reason]} ({e.claim})",
+    verdicts.VerdictRequested: lambda e: (
+        f"{e.model} was asked about {e.instrument} {'because of news' if e.trigger == 'news' else 'on schedule'}"
+    ),
+    verdicts.VerdictGiven: _verdict,
+    verdicts.VerdictFailed: lambda e: _with(f"{e.model} gave no answer ({_words(e.reason)})", e.detail),
+    decisions.ConsensusReached: lambda e: (
+        f"{e.agree} of {e.of} models say {e.action} {e.instrument} ({e.confidence:.2f})"
+    ),
+    decisions.ConsensusFailed: lambda e: (
+        f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]} ({', '.join(map(_vote, e.votes))})"
+    ),
+    decisions.QuestionScreened: lambda e: f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked",
+    decisions.RegimeAssessed: lambda e: f"The market in {e.instrument} turned {e.regime}",
+    decisions.PositionWanted: _wanted,
+    decisions.TradeProposed: lambda e: f"Proposal to go {e.target} in {e.instrument} at {price(e.price)}: {e.reason}",
+    decisions.TradeApproved: _approval,
+    decisions.TradeRejected: _rejection,
+    decisions.ConfirmationRequested: lambda e: (
+        f"A person must confirm the trade to {e.side} {e.quantity:f} {e.instrument} ({number(e.notional)})"
+        f" by {moment(e.expires_at)} UTC"
+    ),
+    decisions.BreakerTripped: _breaker,
+    decisions.BreakerReset: lambda e: f"The {_words(e.rule)} breaker was reset ({_words(e.reason)})",
+    execution.OrderRequested: _order,
+    execution.OrderFilled: lambda e: (
+        f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {price(e.fee)}"
+    ),
+    accounting.PositionChanged: _position,
+    accounting.EquityMarked: lambda e: f"Equity is {number(e.equity)}",
+    accounting.OutcomeMeasured: lambda e: (
+        f"{e.model} was {'right' if e.correct else 'wrong'} with {e.action}:"
+        f" {e.instrument} moved {percent(e.return_pct)} in {span(e.horizon_ms * NS_PER_MS)}"
+    ),
+    operations.AlertRaised: lambda e: str(e.text),
+}

@@ -1,0 +1,178 @@
+"""The market data in a book's journal, by instrument: the price after any entry, and candles of any length."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+import numpy as np
+
+from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Frame, Ints
+from quorum.schemas.base import NS_PER_S, Event
+
+SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)
+OPEN, HIGH, LOW, CLOSE, VOLUME, INTERVAL_NS, PRICE = range(WIDTH + 1)
+TRADE_SIZE = 1
+
+
+class Candles(msgspec.Struct, frozen=True, kw_only=True):
+    """Candles as columns. Intervals without market data are left out."""
+
+    time_s: list[int] = []
+    """Start of each candle, in seconds since the epoch."""
+    open: list[float] = []
+    high: list[float] = []
+    low: list[float] = []
+    close: list[float] = []
+    volume: list[float] = []
+
+
+class Prices:
+    """The market events of one instrument in journal order, as columns that can grow."""
+
+    def __init__(self, instrument: str) -> None:
+        self.instrument = instrument
+        self._ints, self._floats = np.empty((NUMBER + 1, 0), np.int64), np.empty((PRICE + 1, 0))
+        self._count = 0
+        self._newest_bar = -1
+        self.shortest_bar_ns = 0
+        """0 if the instrument has only trades or quotes."""
+
+    def __len__(self) -> int:
+        return self._count
+
+    @property
+    def seqs(self) -> Ints:
+        """Journal position of each event."""
+        return self._ints[SEQ, : self._count]
+
+    @property
+    def times(self) -> Ints:
+        """When each event was observed, in ns."""
+        return self._ints[OBSERVED_AT, : self._count]
+
+    @property
+    def prices(self) -> Floats:
+        """The book's price after each event."""
+        return self._floats[PRICE, : self._count]
+
+    def extend(self, frame: Frame, rows: Ints, seqs: Ints, bar_ns: int) -> None:
+        """Append rows of a frame. `bar_ns` is the length of the book's own bars."""
+        kind, number, values = frame.kind[rows], frame.number[rows], frame.values[rows].T
+        lo, hi = self._count, self._count + len(rows)
+        if hi > self._ints.shape[1]:
+            room = (0, 0), (0, hi)
+            self._ints, self._floats = np.pad(self._ints, room), np.pad(self._floats, room)
+        self._ints[:, lo:hi] = seqs, frame.observed_at[rows], frame.occurred_at[rows], kind, number
+        self._floats[:PRICE, lo:hi] = values
+        ticked = np.where(kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
+        self._floats[PRICE, lo:hi] = np.where(kind == BAR, values[CLOSE], ticked)
+        self._count = hi
+        if BAR in kind:
+            shortest = int(values[INTERVAL_NS, kind == BAR].min())
+            self.shortest_bar_ns = min(self.shortest_bar_ns or shortest, shortest)
+            own = np.flatnonzero(values[INTERVAL_NS] == bar_ns)
+            newest = np.maximum.accumulate(np.append(self._newest_bar, number[own]))
+            self._newest_bar = int(newest[-1])
+            for late in lo + own[number[own] // bar_ns <= newest[:-1] // bar_ns]:  # the book ignores such a bar
+                self._floats[PRICE, late] = self._floats[PRICE, late - 1]
+
+    def forget_before(self, seq: int) -> None:
+        """Drop the events before a journal position, except the one that sets the price there."""
+        kept = slice(max(0, self.row_at(seq)), self._count)
+        self._ints, self._floats = self._ints[:, kept].copy(), self._floats[:, kept].copy()
+        self._count = self._ints.shape[1]
+
+    def row_at(self, seq: int) -> int:
+        """Return the last row up to a journal position, or -1."""
+        return int(self.seqs.searchsorted(seq, "right")) - 1
+
+    def row_by(self, at: int) -> int:
+        """Return the last row observed up to a time, or -1."""
+        return int(self.times.searchsorted(at, "right")) - 1
+
+    def event(self, row: int, book: str) -> Event:
+        """Return the event in a row, with the id that Quorum's own feeds would give it."""
+        seq, observed_at, occurred_at, kind, number = self._ints[:, row : row + 1]
+        values = self._floats[:PRICE, row : row + 1].T
+        frame = Frame((self.instrument,), kind, np.zeros(1, np.int64), number, occurred_at, observed_at, values)
+        return frame.event(0, book, seq.item())
+
+    def candles(self, start: int, end: int, interval_ns: int) -> Candles:
+        """Return candles of the events observed from `start` to `end`.
+
+        They are built from the shortest bars, and from the trades and quotes that follow the last of those.
+        """
+        span = slice(self.row_by(start - 1) + 1, self.row_by(end) + 1)
+        ints, floats = self._ints[:, span], self._floats[:, span]
+        is_bar = ints[KIND] == BAR
+        used = is_bar & (floats[INTERVAL_NS] == self.shortest_bar_ns)
+        began = ints[OCCURRED_AT] - is_bar  # a bar occurs at its end
+        if not used.all() or (began[1:] <= began[:-1]).any():
+            rows = np.flatnonzero(used)
+            rows = rows[np.unique(began[rows], return_index=True)[1]]
+            ticks = np.flatnonzero(~is_bar & (began > (began[rows[-1]] if len(rows) else -1)))
+            rows = np.append(rows, ticks[began[ticks].argsort(kind="stable")])
+            volume = np.where(ints[KIND, rows] == TRADE, floats[TRADE_SIZE, rows], floats[VOLUME, rows])
+            floats = np.vstack([np.where(is_bar[rows], floats[:VOLUME, rows], floats[PRICE, rows]), volume])
+            began = began[rows]
+        if not len(began):
+            return Candles()
+        bucket = began // interval_ns
+        firsts = np.append(0, np.flatnonzero(bucket[1:] != bucket[:-1]) + 1)
+        return Candles(
+            time_s=(bucket[firsts] * interval_ns // NS_PER_S).tolist(),
+            open=floats[OPEN, firsts].tolist(),
+            high=np.maximum.reduceat(floats[HIGH], firsts).tolist(),
+            low=np.minimum.reduceat(floats[LOW], firsts).tolist(),
+            close=floats[CLOSE, np.append(firsts[1:], len(bucket)) - 1].tolist(),
+            volume=np.add.reduceat(floats[VOLUME], firsts).tolist(),
+        )
+
+
+class Market(dict[str, Prices]):
+    """Prices by instrument. An instrument without market data has no entry."""
+
+    def extend(self, frame: Frame, seqs: Ints, bar_ns: int) -> None:
+        """Append a frame whose rows have these journal positions."""
+        for k, instrument in enumerate(frame.instruments):
+            rows = np.flatnonzero(frame.instrument == k)
+            if len(rows):
+                self.setdefault(instrument, Prices(instrument)).extend(frame, rows, seqs[rows], bar_ns)
+
+    def last_event(self, instrument: str, seq: int, book: str) -> Event | None:
+        """Return an instrument's last market event up to a journal position."""
+        row = self[instrument].row_at(seq) if instrument in self else -1
+        return None if row < 0 else self[instrument].event(row, book)
+
+    def price(self, instrument: str, seq: int) -> float | None:
+        """Return an instrument's price after a journal entry."""
+        row = self[instrument].row_at(seq) if instrument in self else -1
+        return None if row < 0 else self[instrument].prices.item(row)
+
+    def seq_by(self, at: int) -> int:
+        """Return the journal position of the last market event observed up to a time, or 0."""
+        return max((each.seqs.item(row) for each in self.values() if (row := each.row_by(at)) >= 0), default=0)
+
+    def highest_value(self, exposures: Mapping[str, float], after: int, until: int) -> float | None:
+        """Return the highest value of positions at the prices between two journal entries; None if there are none.
+
+        As for the drawdown breaker, prices observed at the same time count together.
+        """
+        spans = {name: (each.row_at(after) + 1, each.row_at(until) + 1) for name, each in self.items()}
+        if all(lo == hi for lo, hi in spans.values()) or not all(spans.get(name, (0, 0))[0] for name in exposures):
+            return None
+        if not exposures:
+            return 0.0
+        if len(exposures) == 1:
+            [(name, exposure)] = exposures.items()
+            values = exposure * self[name].prices[slice(*spans[name])]
+        else:
+            times = np.concatenate([self[name].times[slice(*spans[name])] for name in exposures])
+            values, is_whole = np.zeros(len(times)), np.ones(len(times), bool)
+            for name, exposure in exposures.items():
+                rows = self[name].times.searchsorted(times, "right") - 1
+                values += exposure * self[name].prices[rows]
+                is_whole &= rows < spans[name][1]
+            values = values[is_whole]
+        return float(values.max()) if len(values) else None

@@ -1,0 +1,102 @@
+"""The state of a book after one journal entry, as people and programs read it."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Literal
+
+import msgspec
+
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled
+from quorum.schemas.events.decisions import (
+    BreakerTripped,
+    ConfirmationRequested,
+    ConsensusFailed,
+    ConsensusReached,
+    NewsFlagged,
+    PositionWanted,
+    QuestionScreened,
+    TradeRejected,
+)
+from quorum.schemas.events.execution import OrderRequested
+
+Status = Literal["running", "paused", "closing", "killed", "stopped", "retired"]
+QuestionEnd = ConsensusReached | ConsensusFailed | QuestionScreened
+
+
+class WorkingOrder(msgspec.Struct, frozen=True, kw_only=True):
+    """An order that the venue has not ended."""
+
+    order: OrderRequested
+    filled: Decimal = Decimal(0)
+    is_accepted: bool = False
+    is_canceling: bool = False
+    level: Decimal | None = None
+    """Its limit or trigger price. A trigger given as a distance has none until the entry fills."""
+
+
+class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
+    """A question whose vote has not ended."""
+
+    request: str
+    """Id of its first `VerdictRequested`."""
+    instrument: str
+    deadline_at: int
+    waiting_for: tuple[str, ...]
+
+
+class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
+    """What a book holds of one instrument, and what it thinks of it."""
+
+    instrument: str
+    price: float | None
+    priced_at: int | None
+    """When the last market event occurred at its source."""
+    quantity: Decimal
+    """Negative if short."""
+    average_price: Decimal | None
+    unrealised_pnl: Decimal | None
+    position_event: str
+    """Id of the last `PositionChanged`; empty if flat."""
+    last_vote: QuestionEnd | None
+    signal: ConsensusReached | None
+    """The vote in force. It outlives votes that fail, until `strategy.bias_ttl_min` has passed."""
+    wanted: PositionWanted | None
+    """Last answer of the book's own rule."""
+    refusal: TradeRejected | None
+    """Last rejection since an entry was approved."""
+
+
+class BookState(msgspec.Struct, frozen=True, kw_only=True):
+    """A book after journal entry `seq`, including all that the entry led to. Times are in ns."""
+
+    book: str
+    seq: int
+    at: int
+    status: Status
+    halt: BookPaused | KillSwitchPulled | None
+    failure: str
+    """Why the book has stopped; empty if it has not."""
+    currency: str
+    cash: Decimal
+    equity: Decimal
+    """At the last prices, or as last marked if the price of a position is unknown."""
+    pnl: Decimal
+    """Since the book began, after fees."""
+    pnl_today: Decimal
+    """Since 00:00 UTC, after fees."""
+    drawdown_pct: float
+    """Fall from the highest equity since the book began or was last resumed, as its breaker measures it."""
+    max_drawdown_pct: float | None
+    model_cost_today_usd: Decimal
+    """Cost of the verdicts journaled since 00:00 UTC."""
+    model_budget_today_usd: Decimal | None
+    max_price_age_ns: int
+    changed_limits: dict[str, float]
+    """Limits in `risk` that operators have changed."""
+    instruments: list[InstrumentState]
+    orders: list[WorkingOrder]
+    breakers: list[BreakerTripped]
+    questions: list[OpenQuestion]
+    confirmations: list[ConfirmationRequested]
+    flagged: list[NewsFlagged]

@@ -1,0 +1,173 @@
+"""Explains what kept a book from trading at one moment: halts first, then data, signals, and the last refusal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+import msgspec
+
+from quorum.replay.formats import moment, span
+from quorum.replay.timeline.describe import describe
+from quorum.replay.timeline.state import BookState, InstrumentState
+from quorum.replay.timeline.timeline import Timeline
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import OrderRejected, OrderRequested
+
+Stage = Literal["halt", "breaker", "data", "position", "confirmation", "vote", "rule", "risk", "venue"]
+_SIDE = {"BUY": 1, "SELL": -1, "HOLD": 0}
+RECENT_ORDERS = 500
+
+
+class Obstacle(msgspec.Struct, frozen=True):
+    """One reason why no position was opened."""
+
+    stage: Stage
+    sentence: str
+    event: str = ""
+    """Id of the event that shows it, if there is one."""
+    setting: str = ""
+    """The setting of the book that decides it, if there is one."""
+
+
+class WhyNot(msgspec.Struct, frozen=True, kw_only=True):
+    """The obstacles after journal entry `seq`, by instrument."""
+
+    seq: int
+    at: int
+    instruments: dict[str, list[Obstacle]]
+
+
+def why_not(timeline: Timeline, seq: int) -> WhyNot:
+    """Return what kept a book from opening a position after a journal entry."""
+    state, book = timeline.state_at(seq), timeline.book_at(seq)
+    found = {}
+    for instrument, held in zip(book.instruments, state.instruments, strict=True):
+        obstacles = [*_halts(state, instrument), *_data(timeline, state, held)]
+        if busy := list(_busy(state, held)):
+            obstacles += busy
+        else:
+            signals = list(_signals(timeline, book, instrument, held))
+            setbacks = list(_setbacks(timeline, book, seq, held))
+            obstacles += signals + setbacks
+            if not signals and not (obstacles and book.strategy.rule != "ema_cross"):
+                obstacles.append(_waiting_for_rule(book, instrument, held))
+        found[instrument.id] = obstacles
+    return WhyNot(seq=seq, at=state.at, instruments=found)
+
+
+def _shown_by(stage: Stage, event: Event, then: str = "", setting: str = "") -> Obstacle:
+    sentence = f"{describe(event).rstrip('.')} ({moment(event.observed_at)} UTC). {then}"
+    return Obstacle(stage, sentence.rstrip(), event.id, setting)
+
+
+def _halts(state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
+    if state.status == "retired":
+        yield Obstacle("halt", "The book is retired.")
+    if state.failure:
+        yield Obstacle("halt", f"The book has stopped: {state.failure}.")
+    if state.halt:
+        yield _shown_by("halt", state.halt, "Nothing opens until the book is resumed.")
+    if instrument.closing:
+        yield Obstacle("halt", "The instrument is leaving the book.", setting="instruments.closing")
+    for breaker in state.breakers:
+        if breaker.key in (state.book, instrument.id):
+            yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, "breakers")
+
+
+def _data(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+    if timeline.is_sampled:
+        return
+    max_age_ns = state.max_price_age_ns
+    if held.priced_at is None:
+        yield Obstacle("data", "No price has arrived.")
+    elif (age_ns := state.at - held.priced_at) > max_age_ns:
+        sentence = f"The last price is {span(age_ns)} old, and the limit is {span(max_age_ns)}."
+        yield Obstacle("data", sentence, setting="risk.max_price_age_s")
+    elif state.at < timeline.warm_at:
+        yield Obstacle("data", f"The indicators are warming up until {moment(timeline.warm_at)} UTC.", "", "features")
+
+
+def _busy(state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+    """Yield the trades that the book is already in, or on its way into."""
+    for asked in state.confirmations:
+        if asked.instrument == held.instrument:
+            yield Obstacle("confirmation", f"{describe(asked)}.", asked.id, "risk.confirm_above_notional")
+    for working in state.orders:
+        if working.order.instrument == held.instrument and working.order.role in ("entry", "exit"):
+            then = "It waits for a fill." if working.is_accepted else "The venue has not accepted it yet."
+            yield _shown_by("venue", working.order, then)
+    if held.quantity:
+        side = "long" if held.quantity > 0 else "short"
+        sentence = f"The book is already {side} {abs(held.quantity):f}, and it does not add to a position."
+        yield Obstacle("position", sentence, held.position_event)
+
+
+def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: InstrumentState) -> Iterator[Obstacle]:
+    """Yield what the vote and the book's own rule lack for an entry."""
+    if not timeline.has_votes:
+        yield Obstacle("vote", "This run did not log its signals; replay it with --log full.")
+        return
+    strategy, signal, wanted = book.strategy, held.signal, held.wanted
+    voted = _SIDE[signal.action] if signal else 0
+    ruled = (wanted.position > 0) - (wanted.position < 0) if wanted else 0
+    if strategy.mode != "advisory" and not voted:
+        yield _no_vote(book, held)
+    overrides = strategy.mode == "override" and signal and voted and signal.confidence >= strategy.override_confidence
+    if not isinstance(strategy.rule, str) and not overrides:
+        if wanted is None:
+            yield Obstacle("rule", "The rule has not asked for a position yet.", setting="strategy.rule")
+        elif not ruled:
+            yield _shown_by("rule", wanted, setting="strategy.rule")
+        elif signal and voted == -ruled:
+            yield _shown_by("vote", signal, "The rule wants the other side.", "strategy.mode")
+    source = wanted if strategy.mode == "advisory" else signal
+    if source and (ruled if source is wanted else voted) < 0 and not instrument.shortable:
+        yield _shown_by("risk", source, "The instrument cannot be sold short.", "instruments.shortable")
+
+
+def _no_vote(book: Book, held: InstrumentState) -> Obstacle:
+    last = held.signal or held.last_vote
+    if last is None:
+        return Obstacle("vote", "The models have not voted yet.", setting="analysts.every_min")
+    if held.signal is None and hasattr(last, "action"):
+        then = f"That vote expired after {book.strategy.bias_ttl_min} minutes."
+        return _shown_by("vote", last, then, "strategy.bias_ttl_min")
+    return _shown_by("vote", last, "An entry needs a vote for BUY or SELL.", "consensus")
+
+
+def _setbacks(timeline: Timeline, book: Book, seq: int, held: InstrumentState) -> Iterator[Obstacle]:
+    """Yield what became of the last attempt to trade."""
+    is_advisory = book.strategy.mode == "advisory"
+    grounds = held.wanted if is_advisory else held.signal
+    if held.refusal:
+        limit = held.refusal.limit
+        setting = f"risk.{limit}" if limit in book.risk.__struct_fields__ else ""
+        yield _shown_by("risk", held.refusal, "That was the last attempt to enter.", setting)
+        return
+    recent: list[PositionChanged | OrderRejected] = timeline.up_to(seq, RECENT_ORDERS, (PositionChanged, OrderRejected))
+    last = next((event for event in reversed(recent) if event.key == held.instrument), None)
+    order = timeline.get(last.order, ("orders",)) if last else None
+    if last is None or not isinstance(order, OrderRequested):
+        return
+    if isinstance(last, OrderRejected) and order.role == "entry":
+        yield _shown_by("venue", last, "The book waits an hour before it tries again.")
+    elif order.protects and (last.seq > grounds.seq if grounds else is_advisory):
+        until = "the rule turns" if is_advisory else "the next vote"
+        closed = f"The {order.role} closed the last position at {moment(last.observed_at)} UTC."
+        yield Obstacle("position", f"{closed} The book stays off that side until {until}.", last.id)
+
+
+def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentState) -> Obstacle:
+    """Return the condition that is left. The log has no events of the EMA cross, so this states what it requires."""
+    signal = held.signal
+    if book.strategy.rule != "ema_cross":
+        return Obstacle("rule", "Nothing in the log blocks an entry. The book decides again when the next bar closes.")
+    fast, slow = f"EMA {book.features.ema_fast}", f"EMA {book.features.ema_slow}"
+    if signal and signal.action != "HOLD":
+        needs = f"An entry also needs a bar that closes with {fast} {'above' if signal.action == 'BUY' else 'below'}"
+        return _shown_by("rule", signal, f"{needs} {slow}.", "features.ema_slow")
+    needs = f"{fast} to cross {'' if instrument.shortable else 'above '}{slow}"
+    return Obstacle("rule", f"An entry needs {needs}.", setting="features.ema_slow")

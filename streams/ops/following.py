@@ -1,0 +1,231 @@
+"""Follows the topics of a cluster and keeps a timeline of every book.
+
+Decisions and their results are read from each book's start, so positions and orders are complete. The journal, with its
+market data and texts, is read only for a recent window. The follower joins no consumer group and writes nothing.
+"""
+
+from __future__ import annotations
+
+import time
+from bisect import bisect_right
+from collections import defaultdict, deque
+from collections.abc import Iterator, Mapping
+from operator import attrgetter
+
+from confluent_kafka import Consumer, Message, TopicPartition
+from confluent_kafka import KafkaError as Code
+from msgspec.structs import replace
+
+from quorum.replay.formats import moment
+from quorum.replay.log import DERIVED_TOPICS
+from quorum.replay.timeline.reading import add_events
+from quorum.replay.timeline.timeline import BULKY, Timeline
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.book.book import book_of
+from quorum.schemas.errors import BookError, KafkaError
+from quorum.schemas.events.execution import OrderAnswer, OrderFilled
+from quorum.schemas.events.lifecycle import BookChanged, BookRetired, SoftwareChanged
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
+from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
+from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import TIMEOUT_S, entries_of, read_back, read_own
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, PROGRESS, REQUESTS, Position, position_of
+from quorum.streams.ops.overview import Overview
+
+MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
+"""Bounds of the window per partition, so that a book that stood still has one and a busy cluster loads."""
+MAX_MARKET_EVENTS = 1_000_000
+"""Number of market events of one book at which the older half is forgotten."""
+MAX_NOTICES = 200
+"""Number of alerts, and of dead letters, that are kept."""
+SHOWN_BYTES = 300
+POLL_S = 0.02
+Place = tuple[str, int]
+_READ = (JOURNAL, PROGRESS, DEAD_LETTERS, *DERIVED_TOPICS)
+_PLACES = [(topic.name, n) for topic in TOPICS if topic.name in _READ for n in range(topic.partitions)]
+_WINDOW = (
+    "Prices, texts and verdicts before {} UTC were not loaded (see --history). The highest equity before then is taken"
+    " from the marks, so the breaker may measure a slightly deeper drawdown."
+)
+
+
+class Follower:
+    """`poll` waits for Kafka and may run in any thread. `apply` changes the timelines and never waits."""
+
+    def __init__(self, kafka: Kafka, history_s: float) -> None:
+        self._kafka, self._history_ns = kafka, int(history_s * NS_PER_S)
+        self._topics = {kafka.name(topic): topic for topic in _READ}
+        settings = kafka.consumer("watcher", enable_partition_eof=True) | {"auto.offset.reset": "earliest"}
+        self._consumer = Consumer(settings)
+        self.timelines: dict[str, Timeline] = {}
+        self.overview = Overview()
+        """Shows how far each desk is behind its journal."""
+        self.alerts: deque[AlertRaised | ProcessingFailed] = deque(maxlen=MAX_NOTICES)
+        self.dead_letters: deque[RecordRefused] = deque(maxlen=MAX_NOTICES)
+        self.unreadable: dict[str, str] = {}
+        """Books whose settings this version cannot read, with the reason."""
+        self._pending: dict[str, list[Event]] = defaultdict(list)
+        self._skipped: dict[str, int] = {}
+        """Last entry before the window, by book."""
+        self._journaled: dict[str, int] = defaultdict(int)
+        self._processed: dict[str, int] = defaultdict(int)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._consumer.close()
+
+    def catch_up(self) -> None:
+        """Read everything up to now. Raises KafkaError if the cluster does not answer."""
+        starts, skipped = self._starts()
+        self._skipped = {book: seq for position in skipped.values() for book, seq in position.seqs.items()}
+        self._journaled.update(self._skipped)
+        for messages in self._read_to_end({place: at for place, at in starts.items() if place[0] != JOURNAL}):
+            self._sort(messages)
+        self._add_skipped_inputs(skipped)
+        for messages in self._read_to_end({place: at for place, at in starts.items() if place[0] == JOURNAL}):
+            self.apply(messages)
+        for book, timeline in self.timelines.items():
+            if book in self._skipped:
+                timeline.caveats.append(_WINDOW.format(moment(timeline.time_at(timeline.first_seq))))
+            timeline.state_at(timeline.last_seq)  # builds the checkpoints
+
+    def poll(self) -> list[Message]:
+        """Return the records that arrive within a moment. Raises KafkaError."""
+        return [message for message in self._consumer.consume(1_000, POLL_S) if not self._is_end(message)]
+
+    def apply(self, messages: list[Message]) -> None:
+        """Add records to the timelines."""
+        self._sort(messages)
+        for book, events in list(self._pending.items()):
+            try:
+                self._extend(book, events)
+            except BookError as error:
+                self.unreadable[book] = str(error)
+                self.timelines.pop(book, None)
+
+    def _extend(self, book: str, events: list[Event]) -> None:
+        if book in self.unreadable:
+            events.clear()
+        if book not in self.timelines:
+            first = next((event for event in events if isinstance(event, BookChanged)), None)
+            if first is None:
+                del events[:-MAX_MARKET_EVENTS]
+                return  # no desk has started the book yet
+            self.timelines[book] = Timeline(book_of(first.settings))
+            self.timelines[book].first_seq = self._skipped.get(book, 0) + 1
+        timeline = self.timelines[book]
+        add_events(timeline, self._pending.pop(book))
+        timeline.last_seq = min(self._journaled[book], self._processed[book])
+        timeline.warm_at = self.overview.books[book].warm_at or min(timeline.warm_at, timeline.now)
+        if timeline.first_seq >= timeline.last_seq:
+            return
+        if sum(map(len, timeline.market.values())) > MAX_MARKET_EVENTS:
+            timeline.forget_before((timeline.first_seq + timeline.last_seq + 1) // 2)
+        elif timeline.now - timeline.time_at(timeline.first_seq + 1) > 2 * self._history_ns:
+            timeline.forget_before(timeline.seq_at(timeline.now - self._history_ns))
+
+    def _sort(self, messages: list[Message]) -> None:
+        """Decode records, and queue their events by book."""
+        for message in messages:
+            topic = self._topics[message.topic() or ""]
+            if topic == JOURNAL:
+                self._on_journal(message)
+            elif (event := read_own(message.value(), Event)) and TOPIC_OF[type(event)] == topic:
+                self._on_output(event)
+
+    def _on_journal(self, message: Message) -> None:
+        for entry in entries_of(message.value()):
+            if entry.seq > self._journaled[entry.book]:
+                self._journaled[entry.book] = entry.seq
+                self._pending[entry.book].append(entry)
+        if position := position_of(message.headers()):
+            self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
+
+    def _on_output(self, event: Event) -> None:
+        if isinstance(event, RecordRefused):
+            self.dead_letters.append(replace(event, payload=event.payload[:SHOWN_BYTES]))
+        elif isinstance(event, AlertRaised | ProcessingFailed) and event not in self.alerts:
+            self.alerts.append(event)
+        if not event.book or not event.seq:
+            return
+        if isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired):
+            self.overview.apply(event)
+        self._processed[event.book] = max(self._processed[event.book], event.seq)
+        events = self._pending[event.book]
+        is_old = type(event) in BULKY and event.seq <= self._skipped.get(event.book, 0)
+        if not is_old and not isinstance(event, JournalProcessed | SoftwareChanged):
+            events.append(event)
+
+    # The window
+
+    def _starts(self) -> tuple[dict[Place, int], dict[int, Position]]:
+        """Return the offset at which to begin each partition, and how far each shortened journal had come by then."""
+        kafka, bounds = self._kafka, bounds_of(self._kafka, _PLACES)
+        starts = {place: low for place, (low, _) in bounds.items()}
+        for place, (low, high) in bounds.items():
+            if place[0] in (PROGRESS, DEAD_LETTERS):
+                starts[place] = max(low, high - (MIN_OFFSETS if place[0] == PROGRESS else MAX_NOTICES))
+        since_ms = max(0, time.time_ns() - self._history_ns) // NS_PER_MS
+        asked = [TopicPartition(kafka.name(topic), n, since_ms) for topic, n in _PLACES if topic in (JOURNAL, REQUESTS)]
+        for found in self._consumer.offsets_for_times(asked, TIMEOUT_S):
+            place = self._topics[found.topic], found.partition
+            low, high = bounds[place]
+            recent = high if found.offset < 0 else found.offset
+            starts[place] = max(low, high - MAX_OFFSETS, min(recent, high - MIN_OFFSETS))
+        skipped = {}
+        for n in (n for n in range(PARTITIONS) if starts[JOURNAL, n]):
+            positions = (position_of(each.headers()) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))
+            skipped[n] = next(filter(None, positions), Position())
+        return starts, skipped
+
+    def _add_skipped_inputs(self, skipped: Mapping[int, Position]) -> None:
+        """Queue the commands and the venue's answers that were journaled before the window, from their own topics."""
+        inputs: dict[str, list[Event]] = defaultdict(list)
+        for topic in (CONTROL, FILLS):
+            for n in sorted({n for position in skipped.values() for n in position.offsets.get(topic, ())}):
+                for message in read_back(self._kafka, topic, int(n), 0):
+                    event = read_own(message.value(), Event)
+                    if event is None or TOPIC_OF[type(event)] != topic:
+                        continue
+                    book = event.key if topic == CONTROL else event.book
+                    read = skipped.get(partition_of(book), Position()).offsets.get(topic, {}).get(n, 0)
+                    if book in self._skipped and (message.offset() or 0) < read:
+                        inputs[book].append(event)
+        for book, events in inputs.items():
+            self._pending[book] += list(_positioned(events, self._pending[book], self._skipped[book]))
+
+    def _read_to_end(self, starts: Mapping[Place, int]) -> Iterator[list[Message]]:
+        """Begin to follow partitions, and yield records until each of them has been read to its end."""
+        name = self._kafka.name
+        self._consumer.incremental_assign([TopicPartition(name(topic), n, at) for (topic, n), at in starts.items()])
+        unfinished = {(name(topic), n) for topic, n in starts}
+        while unfinished:
+            messages = self._consumer.consume(1_000, POLL_S) or self._consumer.consume(1, TIMEOUT_S)
+            if not messages:
+                raise KafkaError(f"Kafka at {self._kafka.bootstrap}: no records for {TIMEOUT_S:g} s; check the broker")
+            unfinished -= {(each.topic(), each.partition()) for each in messages if self._is_end(each)}
+            yield [each for each in messages if each.error() is None]
+
+    def _is_end(self, message: Message) -> bool:
+        error = message.error()
+        if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
+            raise KafkaError(f"Kafka: {error.str()}")
+        return error is not None
+
+
+def _positioned(inputs: list[Event], outputs: list[Event], last: int) -> Iterator[Event]:
+    """Yield inputs with journal positions up to `last`, as far as the desk's outputs reveal them.
+
+    Commands and fills have the position of their result; without one, the desk never saw them. The venue's other
+    answers often have no result, and are placed by their time.
+    """
+    outputs = sorted((each for each in outputs if each.seq <= last), key=attrgetter("seq"))
+    results, by_id = {each.cause: each for each in reversed(outputs)}, {each.id: each for each in outputs}
+    for event in inputs:
+        if result := results.get(event.id):
+            yield replace(event, book=result.book, seq=result.seq, observed_at=result.observed_at)
+        elif isinstance(event, OrderAnswer) and not isinstance(event, OrderFilled) and event.order in by_id:
+            before = outputs[max(0, bisect_right(outputs, event.observed_at, key=attrgetter("observed_at")) - 1)]
+            before = max(before, by_id[event.order], key=attrgetter("seq"))
+            yield replace(event, seq=min(before.seq + 1, last), observed_at=before.observed_at)

@@ -17,7 +17,7 @@ from quorum.cli.data import backfill, building, data, importing, lake, project, 
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
 from quorum.cli.output import guard_output
-from quorum.cli.replay import calibration, compare, dataset, demo, record, replay, sweep, why
+from quorum.cli.replay import calibration, compare, dataset, demo, record, replay, sweep, whatif, why
 from quorum.schemas.errors import KafkaError, QuorumError
 
 EXIT_CODES = """
@@ -39,6 +39,7 @@ replay.register(app)
 record.register(app)
 sweep.register(app)
 compare.register(app)
+whatif.register(app)
 why.register(app)
 serve.register(app)
 tokens.register(app)

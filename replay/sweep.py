@@ -101,7 +101,7 @@ def settings_of(varied: Mapping[str, Sequence[Scalar]]) -> list[Setting]:
     return [dict(zip(varied, values, strict=True)) for values in product(*varied.values())]
 
 
-def with_values(data: dict[str, Any], setting: Setting) -> dict[str, Any]:
+def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str, Any]:
     """Return a copy of a book's parsed file with new values. Raises BookError if a path leads nowhere."""
     changed = deepcopy(data)
     for place, value in setting.items():

@@ -34,6 +34,12 @@ REPLAY = Runtime(load, Compiled)
 """For a book that was read from the user's own files."""
 
 
+def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
+    """Raise UntrustedError unless a file is the library's, is trusted on this machine, or was named by the user."""
+    if code not in (*named, *library().values()) and not is_trusted(code):
+        raise UntrustedError(code)
+
+
 def live(named: Collection[Code] = ()) -> Runtime:
     """Return the runtime for a book from a journal: it runs the library, trusted files, and those that the user named.
 
@@ -41,8 +47,7 @@ def live(named: Collection[Code] = ()) -> Runtime:
     """
 
     def load_trusted(code: Code) -> Mapping[str, object]:
-        if code not in (*named, *library().values()) and not is_trusted(code):
-            raise UntrustedError(code)
+        require_trusted(code, named)
         return load(code)
 
     return Runtime(load_trusted)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -11,7 +12,8 @@ import typer
 from quorum.cli.output import json_text
 
 if TYPE_CHECKING:
-    from quorum.replay.report.compare import Compared
+    from quorum.replay.difference.align import Difference
+    from quorum.replay.difference.comparison import Comparison
 
 
 def register(app: typer.Typer) -> None:
@@ -24,7 +26,7 @@ def compare(
     b: Annotated[Path, typer.Argument(help="Folder of the run to compare with it.")],
     as_json: Annotated[bool, typer.Option("--json", help="Print JSON instead of the tables.")] = False,
 ) -> None:
-    """Show the settings and metrics of two runs side by side.
+    """Show two runs side by side, and the first event in which they differ.
 
     Lists the settings that differ, and every metric with its difference. Warns if the runs had different periods, data
     or capital, or if one stopped trading early. Nothing is replayed; `quorum audit` proves a run's figures.
@@ -33,18 +35,20 @@ def compare(
     """
     import msgspec
 
-    from quorum.replay.report.compare import Finished
-    from quorum.replay.report.compare import compare as compare_runs
+    from quorum.replay.collector import gc_paused
+    from quorum.replay.difference.comparison import compare_runs
 
-    compared = compare_runs(Finished.read(a), Finished.read(b))
+    with gc_paused():
+        compared = compare_runs(a, b).page()
     if as_json:
         sys.stdout.write(json_text(msgspec.to_builtins(compared)))
     else:
         sys.stdout.write(f"A: {a}\nB: {b}\n")
-        _print(compared)
+        print_comparison(compared)
 
 
-def _print(compared: Compared) -> None:
+def print_comparison(compared: Comparison) -> None:
+    """Print the settings, the metrics, the first differences and the caveats."""
     from rich.box import SIMPLE
     from rich.table import Column, Table
 
@@ -64,5 +68,31 @@ def _print(compared: Compared) -> None:
     console = Console(highlight=False)
     console.print(settings if compared.settings else "The books have the same settings.")
     console.print(metrics)
+    console.print("\n".join(_differences(compared)), soft_wrap=True)
     for caveat in compared.caveats:
         console.print(caveat, style="bold yellow", soft_wrap=True)
+
+
+def _differences(compared: Comparison) -> Iterator[str]:
+    if compared.first is None:
+        yield f"No difference: all {compared.equal_events:,} events are equal."
+        return
+    yield from _described("First difference", compared.first)
+    if compared.consequences:
+        yield f"  led to: {', '.join(dict.fromkeys(each.type for each in compared.consequences))}"
+    if compared.decisions and compared.decisions[0] != compared.first:
+        yield from _described("First decision that differs", compared.decisions[0])
+    yield (
+        f"{compared.differing_events:,} events differ, {compared.differing_decisions:,} of them decisions;"
+        f" {compared.equal_events:,} are equal."
+    )
+
+
+def _described(title: str, difference: Difference) -> Iterator[str]:
+    from quorum.replay.formats import moment
+
+    sides = {name: event for name, event in (("A", difference.a), ("B", difference.b)) if event is not None}
+    places = " and ".join(f"{name} (seq {event.seq})" for name, event in sides.items())
+    yield f"{title}: {difference.type} at {moment(difference.at)}, {'only ' if len(sides) == 1 else ''}in {places}"
+    for each in difference.fields:
+        yield f"  {each.field}: {each.a} → {each.b}"

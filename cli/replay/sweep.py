@@ -135,7 +135,7 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
         raise BookError(f"--vary {text!r}: write SETTING=FROM:TO:STEP or SETTING=A,B,C, as in risk.order_pct=1:20:1")
     parts = values.split(":")
     if len(parts) == 1:
-        return place, [_scalar(value.strip()) for value in values.split(",")]
+        return place, [parse_scalar(value.strip()) for value in values.split(",")]
     try:
         first, last, step = map(Decimal, parts)
         count = int((last - first) / step) + 1
@@ -143,10 +143,11 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
         raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
     if not 1 <= count <= MAX_VALUES:
         raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
-    return place, [_scalar(format(first + n * step, "f")) for n in range(count)]
+    return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
 
 
-def _scalar(text: str) -> Scalar:
+def parse_scalar(text: str) -> Scalar:
+    """Parse the value of a setting: true, false, a number, or else text."""
     words: dict[str, Scalar] = {"true": True, "false": False}
     if text in words:
         return words[text]

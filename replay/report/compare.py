@@ -80,7 +80,7 @@ class Compared(msgspec.Struct, frozen=True):
 def compare(a: Finished, b: Finished) -> Compared:
     """Return the differences between two runs."""
     settings = [
-        SettingPair(place, _shown(in_a), _shown(in_b))
+        SettingPair(place, shown(in_a), shown(in_b))
         for place, in_a, in_b in differences(a.book, b.book)
         if place != "archive" and not place.endswith(".source")  # data and code are compared by their digests
     ]
@@ -92,7 +92,8 @@ def compare(a: Finished, b: Finished) -> Compared:
     return Compared(settings, metrics, [*_unlike(a.summary, b.summary), *own])
 
 
-def _shown(value: object) -> str:
+def shown(value: object) -> str:
+    """Return the value of a setting or a field as short text."""
     if value is None:
         return "not set"
     if isinstance(value, dict) and tuple(value) == Code.__struct_fields__:
@@ -103,7 +104,7 @@ def _shown(value: object) -> str:
 def _unlike(a: Summary, b: Summary) -> Iterator[str]:
     if (a.start, a.end) != (b.start, b.end):
         yield f"The periods differ: A covers {a.start} to {a.end}, and B {b.start} to {b.end}."
-    elif _digests(a) != _digests(b):
+    elif input_digests(a) != input_digests(b):
         yield "The runs read different files, so the data may explain a difference."
     if (a.start_equity, a.currency) != (b.start_equity, b.currency):
         yield (
@@ -112,7 +113,7 @@ def _unlike(a: Summary, b: Summary) -> Iterator[str]:
         )
 
 
-def _digests(summary: Summary) -> list[object]:
+def input_digests(summary: Summary) -> list[object]:
     """Return the digests of the files that a run read, wherever they were stored."""
     inputs = summary.run.get("archive")
     return [each.get("sha256") for each in inputs if isinstance(each, dict)] if isinstance(inputs, list) else []

@@ -246,7 +246,8 @@ def test_the_function_and_the_command_compare_alike(run: quorum.Run, small: quor
     a, b = run.metrics["total_return_pct"], small.metrics["total_return_pct"]
     assert list(compared.metrics.to_pylist()[0].values()) == ["total_return_pct", a, b, pytest.approx(b - a)]
     assert [trace.y[-1] for trace in compared.plot().data] == pytest.approx([a, b], abs=1e-6)
-    assert json.loads(command("compare", run.folder, small.folder, "--json").out) == {
+    as_json = json.loads(command("compare", run.folder, small.folder, "--json").out)
+    assert {part: as_json[part] for part in ("settings", "metrics", "caveats")} == {
         "settings": compared.settings.to_pylist(),
         "metrics": compared.metrics.to_pylist(),
         "caveats": list(compared.caveats),

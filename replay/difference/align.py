@@ -1,0 +1,179 @@
+"""Aligns the logs of two runs by cause, and lists the events that differ.
+
+Neither `seq` nor ids can pair events: one more fill shifts every later `seq`, and an id depends on the book's name and
+on the order of its models. Two events are counterparts if they play the same role for the same subject, such as the
+stop order of the same approval. Subjects are paired in the same way, back to the moment of a tick or a text.
+"""
+
+from __future__ import annotations
+
+import heapq
+import re
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from itertools import groupby, zip_longest
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+import msgspec
+
+from quorum.replay.report.compare import shown
+from quorum.schemas.base import Event
+
+_ALTERNATIVES = (
+    ("NewsVetted", "NewsDiscarded", "NewsFlagged"),
+    ("VerdictGiven", "VerdictFailed"),
+    ("ConsensusReached", "ConsensusFailed", "QuestionScreened"),
+    ("TradeApproved", "TradeRejected", "ConfirmationRequested"),
+    ("OrderAccepted", "OrderRejected"),
+    ("OrderCanceled", "OrderExpired"),
+)
+"""Types that are different results of the same step, and so can be counterparts."""
+_STEP = {name: names[0] for names in _ALTERNATIVES for name in names}
+_SUBJECTS = ("question", "prediction", "order", "approval", "proposal", "cause")
+"""Fields that name what an event is about; the first that it has counts. The `cause` of a vote would not do: it is
+whichever verdict came last."""
+_ROLES = ("model", "role", "rule")
+"""Fields that tell apart the events of one step and subject."""
+_ENVELOPE = frozenset({"id", "key", "book", "seq", "cause"})
+_DERIVED_ID = re.compile(r"\b[0-9a-f]{32}\b")
+
+
+class FieldPair(msgspec.Struct, frozen=True):
+    """A field that differs, by its path in the event, with both values as short text."""
+
+    field: str
+    a: str
+    b: str
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """An event and its counterpart. If only one run has the event, the other side is null and `fields` is empty."""
+
+    at: int
+    """When the earlier of the two was observed, in ns."""
+    type: str
+    """Type of the event in A, or else in B."""
+    a: Event | None
+    b: Event | None
+    fields: list[FieldPair]
+
+
+class Aligned(NamedTuple):
+    """The differences between two logs by time, causes before their effects, and the number of equal events."""
+
+    differences: list[Difference]
+    equal: int
+
+
+class _Placed(NamedTuple):
+    position: tuple[int, int]
+    """The time of the event, and the number of earlier events at that time."""
+    is_b: bool
+    identity: int
+    event: Event
+
+
+class _Side:
+    """Gives each event of one log an identity: a number that only its counterpart shares."""
+
+    def __init__(self, numbers: dict[Hashable, int], *, is_b: bool) -> None:
+        self._numbers, self._is_b = numbers, is_b
+        self._identities: dict[str, int] = {}
+        self._seen: Counter[Hashable] = Counter()
+
+    def placed(self, events: Iterable[Event]) -> Iterator[_Placed]:
+        """Yield the events with their identities, a moment at a time, because a stop names the entry after it."""
+        for at, moment in groupby(events, attrgetter("observed_at")):
+            yield from [_Placed((at, n), self._is_b, self._identify(each), each) for n, each in enumerate(moment)]
+
+    def without_ids(self, text: str) -> str:
+        """Replace the derived ids in a text by identities. Ids of events that are not compared all look alike."""
+        return _DERIVED_ID.sub(lambda found: f"#{self._identities.get(found[0])}", text)
+
+    def _identify(self, event: Event) -> int:
+        known, name = self._identities, type(event).__name__
+        key, subject = "" if event.key == event.book else event.key, _first(event, _SUBJECTS)
+        if subject not in known and hasattr(event, "question"):  # a question is no event: its first request stands in
+            known[subject] = self._number(("question", key, known.get(event.cause, event.observed_at)))
+        step = _STEP.get(name, name), key, _first(event, _ROLES), known.get(subject, event.observed_at)
+        known[event.id] = self._number(step)
+        return known[event.id]
+
+    def _number(self, step: Hashable) -> int:
+        """Return the identity of a step's next occurrence: an order may fill several times."""
+        self._seen[step] += 1
+        return self._numbers.setdefault((step, self._seen[step]), len(self._numbers))
+
+
+def _first(event: Event, fields: Sequence[str]) -> str:
+    for field in fields:
+        if value := getattr(event, field, ""):
+            return value
+    return ""
+
+
+def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
+    """Pair the events of two logs, each given in the order of its decisions. Equal events are not kept in memory."""
+    numbers: dict[Hashable, int] = {}
+    sides = _Side(numbers, is_b=False), _Side(numbers, is_b=True)
+    waiting: dict[int, _Placed] = {}
+    found, equal = [], 0
+    for later in heapq.merge(sides[0].placed(a), sides[1].placed(b)):
+        earlier = waiting.pop(later.identity, None)
+        if earlier is None:
+            waiting[later.identity] = later
+            continue
+        in_a, in_b = (earlier.event, later.event) if later.is_b else (later.event, earlier.event)
+        if fields := _differing_fields(in_a, in_b, sides):
+            found.append((earlier, Difference(earlier.event.observed_at, type(in_a).__name__, in_a, in_b, fields)))
+        else:
+            equal += 1
+    for alone in waiting.values():
+        pair = (None, alone.event) if alone.is_b else (alone.event, None)
+        found.append((alone, Difference(alone.event.observed_at, type(alone.event).__name__, *pair, [])))
+    # An extra event comes before the pair that it displaced.
+    found.sort(key=lambda each: (each[0].position, bool(each[1].fields)))
+    return Aligned([difference for _, difference in found], equal)
+
+
+def _differing_fields(a: Event, b: Event, sides: tuple[_Side, _Side]) -> list[FieldPair]:
+    if msgspec.structs.replace(a, seq=b.seq) == b:
+        return []
+    return [
+        FieldPair(path, *(shown(msgspec.to_builtins(value)) for value in (x, y)))
+        for path, x, y in _unequal("", a, b)
+        if not (isinstance(x, str) and isinstance(y, str) and sides[0].without_ids(x) == sides[1].without_ids(y))
+    ]
+
+
+def _unequal(path: str, a: object, b: object) -> Iterator[tuple[str, Any, Any]]:
+    """Yield the path and both values of each innermost part that differs, apart from the envelope."""
+    parts: Iterable[tuple[object, tuple[object, object]]]
+    if isinstance(a, msgspec.Struct) and isinstance(b, msgspec.Struct):
+        if type(a) is not type(b):
+            yield path or "type", type(a).__name__, type(b).__name__
+        names = dict.fromkeys((*a.__struct_fields__, *b.__struct_fields__))
+        parts = ((name, (getattr(a, name, None), getattr(b, name, None))) for name in names if name not in _ENVELOPE)
+    elif isinstance(a, tuple) and isinstance(b, tuple):
+        parts = enumerate(zip_longest(a, b))
+    else:
+        yield path, a, b
+        return
+    for name, (x, y) in parts:
+        if x != y:
+            yield from _unequal(f"{path}.{name}" if path else str(name), x, y)
+
+
+def consequences(differences: Sequence[Difference]) -> Iterator[Difference]:
+    """Yield the differences that descend from the first, in either run.
+
+    Effects by way of the book's state, such as a smaller order after a loss, have no such chain and are left out.
+    """
+    reached: set[str] = set()
+    for n, difference in enumerate(differences):
+        events = [event for event in (difference.a, difference.b) if event is not None]
+        if n == 0 or any(getattr(event, link, "") in reached for event in events for link in (*_SUBJECTS, "consensus")):
+            reached.update(getattr(event, name, event.id) for event in events for name in ("id", "question"))
+            if n:
+                yield difference

@@ -1,0 +1,193 @@
+"""What a what-if may change in a book, and the book that results.
+
+The list that fills a form is also the allow-list. It has only numbers, switches and fixed choices, so a change cannot
+name code, a file, an address or an environment variable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from difflib import get_close_matches
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta, inspect
+
+from quorum.agents.own_rule import rule_in
+from quorum.agents.series.graph import settings_of
+from quorum.connectors.voters import VOTERS
+from quorum.replay.sweep import Scalar, with_values
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.starter import descriptions
+from quorum.schemas.errors import BookError
+from quorum.strategies.library import library
+from quorum.strategies.runtime import UntrustedError, live, require_trusted
+
+SECTIONS = ("risk", "breakers", "strategy", "consensus", "analysts", "features", "text", "venue")
+PARAMETER = "strategy.with."
+BUILT_IN_RULES = {
+    "ema_cross": "Long while the fast moving average is above the slow one, else short.",
+    "none": "No rule: only the models' vote counts.",
+}
+Kind = Literal["integer", "number", "boolean", "choice"]
+Word = Annotated[str, Meta(max_length=100)]
+_KINDS: dict[type, Kind] = {
+    inspect.IntType: "integer",
+    inspect.FloatType: "number",
+    inspect.DecimalType: "number",
+    inspect.BoolType: "boolean",
+    inspect.LiteralType: "choice",
+}
+
+
+class Change(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What to do differently. Whatever is left out stays as it was in the run."""
+
+    settings: Annotated[dict[Word, bool | int | float | Word | None], Meta(max_length=100)] = {}
+    """New values by path, such as `risk.order_pct`, or `strategy.with.NAME` for a parameter of the rule."""
+    models: Annotated[list[Word], Meta(max_length=32)] | None = None
+    """All models that vote: any of the book's own, and built-in voters."""
+    rule: Word | None = None
+    """Name of a rule that comes with Quorum. Another rule than the run's starts from its default parameters."""
+
+
+class SettingOption(msgspec.Struct, frozen=True):
+    """A setting that may be changed, with its value in the run."""
+
+    setting: str
+    type: Kind
+    value: Scalar | None
+    description: str
+    nullable: bool = False
+    choices: tuple[str, ...] = ()
+
+
+class ModelOption(msgspec.Struct, frozen=True):
+    """A model that may vote. `votes`: it did in the run. `recorded_only`: it cannot be asked anything new."""
+
+    name: str
+    kind: str
+    votes: bool
+    recorded_only: bool
+
+
+class RuleOption(msgspec.Struct, frozen=True):
+    """A rule that may be chosen, with its parameters."""
+
+    name: str
+    description: str
+    parameters: list[SettingOption]
+
+
+class Changeable(msgspec.Struct, frozen=True):
+    """All that a what-if of one run may change. `rule` names the run's own among the `rules`."""
+
+    settings: list[SettingOption]
+    models: list[ModelOption]
+    rule: str
+    rules: list[RuleOption]
+
+
+def changeable(book: Book) -> Changeable:
+    """List what may be changed in a run's book. Its rule is loaded only if it is trusted."""
+    rules, own = _rules(book), book.strategy
+    return Changeable(
+        list(_settings(book)),
+        _models(book),
+        next(name for name, rule in rules.items() if rule == own.rule),
+        [_rule_option(name, rule, own.settings if rule == own.rule else {}) for name, rule in rules.items()],
+    )
+
+
+def _settings(book: Book) -> Iterator[SettingOption]:
+    described, values = descriptions(), msgspec.to_builtins(book)
+    for section in SECTIONS:
+        for field in msgspec.structs.fields(getattr(book, section)):
+            path, value = f"{section}.{field.encode_name}", values[section][field.encode_name]
+            types = _alternatives(inspect.type_info(field.type))
+            only, *others = (each for each in types if not isinstance(each, inspect.NoneType))
+            if path in ("analysts.screen", "consensus.fallback"):
+                only = inspect.LiteralType(("", *(model.name for model in _models(book))))
+            if type(only) in _KINDS and not others:
+                choices = getattr(only, "values", ())
+                yield SettingOption(path, _KINDS[type(only)], value, described[path], len(types) > 1, choices)
+    yield SettingOption("cash", "number", values["cash"], described["cash"])
+
+
+def _alternatives(kind: inspect.Type) -> list[inspect.Type]:
+    if isinstance(kind, inspect.Metadata):
+        return _alternatives(kind.type)
+    if isinstance(kind, inspect.UnionType):
+        return [each for part in kind.types for each in _alternatives(part)]
+    return [kind]
+
+
+def _models(book: Book) -> list[ModelOption]:
+    """List the models that vote first, in their order, which decides whose answer is waited for."""
+    kinds = {name: name for name in VOTERS} | {name: model.kind for name, model in book.models.items()}
+    names = [name for name in dict.fromkeys((*book.analysts.models, *kinds)) if name in kinds]
+    return [ModelOption(name, kinds[name], name in book.analysts.models, kinds[name] not in VOTERS) for name in names]
+
+
+def _rules(book: Book) -> dict[str, str | Code]:
+    rules: dict[str, str | Code] = {**{name: name for name in BUILT_IN_RULES}, **library()}
+    own = book.strategy.rule
+    return rules if own in rules.values() else {str(own): own} | rules
+
+
+def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
+    if isinstance(rule, str):
+        return RuleOption(name, BUILT_IN_RULES[rule], [])
+    description = "The run's own rule."
+    if rule.files is None:  # loading a @model would run its libraries
+        try:
+            defined = live().load(rule)
+        except UntrustedError as error:
+            return RuleOption(name, str(error), [])
+        description = str(defined.get("__doc__") or description).splitlines()[0]
+        values = {**settings_of(rule_in(rule, defined)()), **values}
+    parameters = [SettingOption(PARAMETER + path, "number", x, f"parameter of {name}") for path, x in values.items()]
+    return RuleOption(name, description, parameters)
+
+
+def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> Book:
+    """Return a run's book with a change. `rule_file` is a rule that the user named on the command line.
+
+    The result is safe to replay, wherever the run came from: it asks no outside model, and its rules are trusted.
+    Raises BookError otherwise, and if the change is not allowed or the settings contradict each other. Runs no code.
+    """
+    data, allowed = msgspec.to_builtins(book), [option.setting for option in _settings(book)]
+    for path in change.settings:
+        if path not in allowed and not path.startswith(PARAMETER):
+            close = get_close_matches(path, allowed, n=1, cutoff=0.8)
+            advice = f"did you mean {close[0]}?" if close else "edit the book and use `quorum replay`"
+            raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")
+    rule = rule_file or book.strategy.rule
+    if change.rule is not None:
+        rule = _rules(book)[one_of(_rules(book), change.rule, "rule")]
+    if rule != book.strategy.rule:
+        data["strategy"] |= {"rule": rule, "with": {}}
+    if change.models is not None:
+        known = [model.name for model in _models(book)]
+        data["analysts"]["models"] = [one_of(known, name, "model") for name in change.models]
+    data = with_values(data, change.settings)
+    for name in (*data["analysts"]["models"], data["analysts"]["screen"]):
+        if name in VOTERS:
+            data["models"].setdefault(name, {"kind": name})
+    has_outside = any(model.is_outside for model in book.models.values())
+    if book.on_unrecorded == "fail" or (book.on_unrecorded == "ask" and has_outside):
+        data["on_unrecorded"] = "fallback"
+    changed = parse_book(data)
+    for code in (changed.strategy.rule, changed.risk.code):
+        if isinstance(code, Code):
+            require_trusted(code, [rule_file] if rule_file else [])
+    return changed
+
+
+def one_of(known: Collection[str], name: str, what: str) -> str:
+    """Return a name if it is known. Raises BookError, which lists the choices, if it is not."""
+    if name not in known:
+        raise BookError(f"there is no {what} {name!r}; the choices are: {', '.join(known) or 'none'}")
+    return name

@@ -1,0 +1,99 @@
+"""Finds the inputs of a run again for a what-if, and reports how far its recorded answers reached.
+
+A run's folder may come from anyone. The buckets that it names are never contacted, and a local archive that it names is
+replayed only if its files have the digests that the run recorded.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from pathlib import Path
+
+import msgspec
+
+from quorum.connectors.store.protocol import S3_PREFIX
+from quorum.replay.archive.files import Place
+from quorum.replay.archive.sources import open_archive
+from quorum.replay.cassette.gateway import Coverage
+from quorum.replay.replayed import Replayed
+from quorum.replay.report.compare import Finished, input_digests
+from quorum.replay.settings import Settings
+from quorum.schemas.errors import ArchiveError, QuorumError
+
+FROM_LIVE = "backtest the book on its lake with `quorum replay BOOK.yaml --archive LAKE`, and use that run"
+
+
+class Answers(msgspec.Struct, frozen=True):
+    """How a model's questions were answered in a what-if: from the record, by a built-in voter, or not at all."""
+
+    model: str
+    questions: int
+    recorded: int
+    computed: int
+    unanswered: int
+    recorded_pct: float
+
+
+def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Settings:
+    """Return the settings that replay a run's period, data and answers into `out`, without a report.
+
+    `archive` replaces the run's own, and is used as it is. Raises ArchiveError if the run cannot be repeated.
+    """
+    replayed, folder = Replayed.read(run.folder), run.folder.resolve()
+    if replayed is None:
+        raise ArchiveError(f"{run.folder}: is a live session, or does not name its inputs; {FROM_LIVE}")
+    if run.summary.interrupted:
+        raise ArchiveError(f"{run.folder}: was interrupted, so a what-if would cover more; replay it to its end first")
+    verdicts = folder if run.summary.log == "full" else next(iter(_places(replayed.verdicts, folder)), None)
+    if out.resolve() in (folder, verdicts):
+        raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
+    return Settings(
+        archive=archive or _own_archive(run, replayed),
+        out=out,
+        start_ns=replayed.start_ns,
+        end_ns=replayed.end_ns,
+        verdicts=verdicts,
+        cassette=next(iter(_places(replayed.cassette, folder)), None),
+        report=False,
+        log=run.summary.log,
+    )
+
+
+def _places(written: str, folder: Path) -> list[Path]:
+    """Return the local paths that a run may have meant. Most runs lie below the directory they were started in."""
+    if not written or written.startswith(S3_PREFIX):
+        return []
+    paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))
+    return list(dict.fromkeys(path.resolve() for path in paths if path.exists()))
+
+
+def _own_archive(run: Finished, replayed: Replayed) -> Path:
+    places = _places(replayed.archive, run.folder)
+    for place in places:
+        if _is_unchanged(place, run, replayed):
+            return place
+    if replayed.archive.startswith(S3_PREFIX):
+        problem = "is in a bucket, which is read only if you name it; use"
+    elif places:
+        problem = "has changed since the run; replay the book again, or accept other data with"
+    else:
+        problem = "was not found; start Quorum in the directory where the run was made, or use"
+    raise ArchiveError(f"{run.folder}: its archive {replayed.archive} {problem} `quorum whatif RUN --archive PLACE`")
+
+
+def _is_unchanged(place: Path, run: Finished, replayed: Replayed) -> bool:
+    try:
+        archive = open_archive(place, run.book, replayed.start_ns, replayed.end_ns)
+        deque(archive.frames(), maxlen=0)  # the digests cover the files that were read
+        return [each.sha256 for each in archive.inputs()] == input_digests(run.summary)
+    except QuorumError:  # its message could quote a file that is no archive
+        return False
+
+
+def answers_of(run: Finished) -> list[Answers]:
+    """Return how each model's questions were answered in a what-if that has just ended."""
+    return [
+        Answers(model, n.requests, n.recorded, n.asked, n.unanswered, round(100 * n.recorded / n.requests, 2))
+        for model, n in msgspec.convert(run.summary.run["coverage"], dict[str, Coverage]).items()
+        if n.requests
+    ]

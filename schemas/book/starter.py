@@ -1,0 +1,145 @@
+"""The template of a new BOOK.yaml. Its comments describe every setting, for `quorum new` and for forms."""
+
+import re
+
+BOOK = """\
+# {title}
+# Run it: quorum replay {file}
+
+name: {name}  # identifies the book; lower-case letters, digits, hyphens
+archive: {archive}  # market data and texts; a path relative to this file, or s3://...
+currency: {currency}  # currency of cash, fees and profit
+cash: 100000  # starting cash
+periods_per_year: {periods_per_year}  # trading days per year, for annualized metrics: 365 or 252
+mark_every_min: {mark_every_min}  # how often equity is sampled
+
+instruments:
+{instruments}
+features:  # indicator lengths, in bars
+  bar_s: {bar_s}  # bar length: the archive's, or the one to build from trades
+  ema_fast: {ema_fast}  # fast moving average; the rule buys above ema_slow, sells below
+  ema_slow: {ema_slow}  # slow moving average; trading starts after this many bars
+  rsi: 14  # relative strength index
+  atr: 14  # average true range, the unit of stops and targets
+  volatility_decay: 0.94  # decay of the exponentially weighted variance
+
+text:  # which texts the models see
+  keys: {keys}  # only texts about these; [] takes all
+  sources: []  # trusted authors and publishers; [] trusts all
+  max_age_s: {max_age_s}  # texts older than this on arrival are stale
+  window_min: {window_min}  # how long a text appears in questions
+  max_texts: 8  # newest texts per question
+  max_chars: 400  # characters per text
+  crash_move_pct: {crash_move_pct}  # claims of a crash or surge are flagged unless prices moved so far
+  dedupe_hours: 24  # repeated texts are dropped for this long
+  source_weights: {{}}  # weight of a source's tone, by name; 1 if not listed
+  half_life_min: null  # age at which a text's tone counts half; null: all count the same
+  defences: basic  # strict: block spoofed sources and injections, set the next three
+  similar_pct: null  # similarity from which a text counts as a repeat
+  corroborate_min: null  # how long a claim waits for a second source
+  review_min: null  # how long a flagged text waits for a person
+
+models:  # voters; these three need no network and no API key
+  vader: {{kind: vader, latency_ms: {voter_ms}}}  # tone of the texts, by a lexicon for social media
+  textblob: {{kind: textblob, latency_ms: {voter_ms}}}  # tone of the texts, by a lexicon of adjectives
+  trend: {{kind: trend, latency_ms: {voter_ms}}}  # moving averages, RSI and returns; reads no text
+  # mine: {{kind: python, code: voter.py}}  # your own function (docs/own-voters.md)
+  # small: {{kind: local, weights: a.gguf}}  # a language model on this machine
+  # A hosted model costs money (docs/models.md). List it under analysts.models, too.
+  # claude:
+  #   kind: bedrock  # or anthropic, or openai for any compatible endpoint
+  #   model_id: us.anthropic.claude-sonnet-4-5-20250929-v1:0  # the provider's name for the model
+  #   region: us-east-1  # AWS region, for Bedrock
+  #   endpoint: ""  # URL, if not the provider's own: http://localhost:8000/v1
+  #   api_key_env: ""  # variable that holds the key, from QUORUM_KEYS; "": the host's first
+  #   temperature: null  # null: not sent
+  #   max_reply_tokens: 1024  # maximum length of an answer
+  #   guardrail: ""  # ID of a Bedrock guardrail
+  #   guardrail_version: ""  # required with a guardrail
+  #   usd_per_million_prompt_tokens: null  # overrides the price table
+  #   usd_per_million_reply_tokens: null  # overrides the price table
+  #   max_concurrent: 16  # calls in flight
+  #   max_calls_per_min: null  # null: no limit
+budget:  # spending caps for all models together, in USD; null: no cap
+  per_call_usd: null  # worst case of one call
+  per_hour_usd: null  # per clock hour
+  per_day_usd: 10  # per UTC day
+  per_run_usd: null  # per replay, or per gateway process
+  models: {{}}  # the same caps for single models, by name
+on_unrecorded: ask  # if a replay has no recorded answer: ask, fallback, hold or fail
+
+analysts:
+  models: {asked}  # {asked_says}
+  every_min: {every_min}  # how often they are asked
+  on_news: {on_news}  # also ask as soon as a text passes the checks
+  news_cooldown_s: 60  # minimum time between questions about news
+  deadline_s: 30  # later answers don't count
+  prompt_version: v2  # version of the built-in prompt
+  screen: ""  # cheap model that decides whether to ask the others; "": ask all
+  screen_confidence: 0.6  # a HOLD at least this confident ends the question
+  screen_deadline_s: 10  # then the others are asked; part of deadline_s
+  prompt: null  # your own prompt file, or a built-in one: headlines, numbers
+
+consensus:
+  agree: {agree}  # models that must agree; fewer give no signal
+  fallback: {fallback}  # decides alone if the others are late or have no text; "": hold
+  min_confidence: 0.2  # votes below this count as HOLD
+  weights: equal  # accuracy: weigh each model by how often it was right
+  calibrate: false  # true: replace stated confidence with the measured hit rate
+  prior_outcomes: 20  # neutral outcomes added to the measured ones
+  disagreement_alert_min: 60  # minimum time between alerts about disagreement; null: no alerts
+
+strategy:
+  mode: {mode}  # {mode_says}
+  rule: {rule}  # or your own file (docs/strategies.md); none: the vote alone decides
+  with: {{}}  # settings of your own rule
+  limit_expiry_s: {limit_expiry_s}  # how long a limit entry of your own rule rests
+  bias_ttl_min: {bias_ttl_min}  # how long a vote stays in force
+  override_confidence: 0.8  # mode override: a vote this confident acts at once
+  hold_exits: false  # true: a HOLD vote closes the position
+  stop_atr: {stop_atr}  # stop-loss distance from the entry; a vote may set a closer one
+  target_atr: {target_atr}  # take-profit distance from the entry; likewise
+
+risk:  # percentages are of equity
+  order_pct: 20.0  # notional of a full-conviction trade
+  order_quantity: null  # fixed quantity instead
+  scale_by_conviction: true  # trade smaller at lower confidence
+  max_position_pct: 25.0  # per instrument
+  max_exposure_pct: 50.0  # gross, over all instruments
+  max_order_notional: null  # in {currency}; null: no limit
+  max_orders_per_day: 100  # null: no limit
+  max_price_age_s: {max_price_age_s}  # no entry on an older price
+  max_order_delay_s: 10  # an entry that would reach the venue later expires
+  confirm_above_notional: null  # a person must confirm larger trades
+  confirm_within_s: 300  # unconfirmed trades lapse after this
+  manual_trades: false  # accept trades from operators and MCP clients
+  may_rise_to: {{}}  # highest value per limit for commands; others can only be lowered
+  code: null  # file with your own risk rules and breakers (docs/own-risk.md)
+
+breakers:  # block new risk, never exits or stops; null: off
+  max_drawdown_pct: 20.0  # from peak equity; an operator must resume
+  max_daily_loss_pct: 5.0  # since midnight UTC; resets at the next midnight
+  max_losing_streak: 8  # losing trades in a row
+  flash_move_pct: {flash_move_pct}  # move within one bar; halts the instrument
+  max_failed_votes: 20  # questions in a row without a usable answer
+  cooldown_min: {cooldown_min}  # pause after a losing streak, a flash move or an outage
+
+venue:  # the simulated exchange
+  maker_bps: 2.0  # fee of resting orders
+  taker_bps: 5.0  # fee of orders that take liquidity
+  slippage_bps: 1.0  # fill price worse than the last price
+  latency_ms: {venue_ms}  # {venue_says}
+  max_volume_pct: {max_volume_pct}  # share of a bar's volume that the book may fill; null: no limit
+  stop_overrun_pct: 50.0  # where stops fill: 0 at the trigger, 100 at the bar's worst price
+
+operators: {{}}  # who may command the book: name and public key (quorum control key)
+"""
+
+
+def descriptions() -> dict[str, str]:
+    """Return the template's comment on each setting, by its path, such as `risk.order_pct`."""
+    found, section = {}, ""
+    for indent, name, comment in re.findall(r"^(  )?(\w+):.*?(?:  # (.*))?$", BOOK, re.MULTILINE):
+        section = section if indent else name
+        found[f"{section}.{name}" if indent else name] = comment
+    return found

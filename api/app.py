@@ -10,7 +10,7 @@ from fastapi import FastAPI
 from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
 from quorum.api.reference import openapi
-from quorum.api.routes import books, commands, inbox, me, overview, stream
+from quorum.api.routes import books, commands, inbox, me, overview, stream, whatif
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
@@ -25,6 +25,7 @@ ROUTERS = (
     inbox.router,
     commands.router,
     stream.router,
+    whatif.router,
 )
 """Each router has its own prefix, such as /api/v1, and may have its own lifespan."""
 

@@ -78,12 +78,15 @@ def whatif(
 def _book(book: Book, settings: list[str], without: list[str], added: list[str], rule: str | None) -> Book:
     from quorum.connectors.files.code import read_code
     from quorum.replay.difference.changes import Change, changed_book, one_of
+    from quorum.strategies.runtime import check_code
 
     dropped = {one_of(book.analysts.models, name, "voting model") for name in without}
     models = [name for name in book.analysts.models if name not in dropped] + added
     file = read_code(Path(rule)) if rule and rule.endswith(".py") else None
     change = Change(settings=dict(map(_parse_setting, settings)), models=models, rule=None if file else rule)
-    return changed_book(book, change, file)
+    changed = changed_book(book, change, file)
+    check_code(changed)
+    return changed
 
 
 def _parse_setting(text: str) -> tuple[str, Scalar | None]:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches
-from typing import Annotated, Literal
+from typing import Literal
 
 import msgspec
-from msgspec import Meta, inspect
+from msgspec import inspect
 
 from quorum.agents.own_rule import rule_in
 from quorum.agents.series.graph import settings_of
@@ -32,7 +32,6 @@ BUILT_IN_RULES = {
     "none": "No rule: only the models' vote counts.",
 }
 Kind = Literal["integer", "number", "boolean", "choice"]
-Word = Annotated[str, Meta(max_length=100)]
 _KINDS: dict[type, Kind] = {
     inspect.IntType: "integer",
     inspect.FloatType: "number",
@@ -42,14 +41,14 @@ _KINDS: dict[type, Kind] = {
 }
 
 
-class Change(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Change(msgspec.Struct, frozen=True, kw_only=True):
     """What to do differently. Whatever is left out stays as it was in the run."""
 
-    settings: Annotated[dict[Word, bool | int | float | Word | None], Meta(max_length=100)] = {}
+    settings: dict[str, Scalar | None] = {}
     """New values by path, such as `risk.order_pct`, or `strategy.with.NAME` for a parameter of the rule."""
-    models: Annotated[list[Word], Meta(max_length=32)] | None = None
+    models: list[str] | None = None
     """All models that vote: any of the book's own, and built-in voters."""
-    rule: Word | None = None
+    rule: str | None = None
     """Name of a rule that comes with Quorum. Another rule than the run's starts from its default parameters."""
 
 
@@ -158,12 +157,8 @@ def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> B
     The result is safe to replay, wherever the run came from: it asks no outside model, and its rules are trusted.
     Raises BookError otherwise, and if the change is not allowed or the settings contradict each other. Runs no code.
     """
-    data, allowed = msgspec.to_builtins(book), [option.setting for option in _settings(book)]
-    for path in change.settings:
-        if path not in allowed and not path.startswith(PARAMETER):
-            close = get_close_matches(path, allowed, n=1, cutoff=0.8)
-            advice = f"did you mean {close[0]}?" if close else "edit the book and use `quorum replay`"
-            raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")
+    _check_allowed(book, change)
+    data = msgspec.to_builtins(book)
     rule = rule_file or book.strategy.rule
     if change.rule is not None:
         rule = _rules(book)[one_of(_rules(book), change.rule, "rule")]
@@ -184,6 +179,15 @@ def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> B
         if isinstance(code, Code):
             require_trusted(code, [rule_file] if rule_file else [])
     return changed
+
+
+def _check_allowed(book: Book, change: Change) -> None:
+    allowed = [option.setting for option in _settings(book)]
+    for path in change.settings:
+        if path not in allowed and not path.startswith(PARAMETER):
+            close = get_close_matches(path, allowed, n=1, cutoff=0.8)
+            advice = f"did you mean {close[0]}?" if close else "edit the book and use `quorum replay`"
+            raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")
 
 
 def one_of(known: Collection[str], name: str, what: str) -> str:

@@ -14,7 +14,6 @@ import msgspec
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.sources import open_archive
-from quorum.replay.cassette.gateway import Coverage
 from quorum.replay.replayed import Replayed
 from quorum.replay.report.compare import Finished, input_digests
 from quorum.replay.settings import Settings
@@ -44,7 +43,7 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
         raise ArchiveError(f"{run.folder}: is a live session, or does not name its inputs; {FROM_LIVE}")
     if run.summary.interrupted:
         raise ArchiveError(f"{run.folder}: was interrupted, so a what-if would cover more; replay it to its end first")
-    verdicts = folder if run.summary.log == "full" else next(iter(_places(replayed.verdicts, folder)), None)
+    verdicts = folder if run.summary.log == "full" else _recording(replayed.verdicts, folder)
     if out.resolve() in (folder, verdicts):
         raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
     return Settings(
@@ -53,7 +52,7 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
         start_ns=replayed.start_ns,
         end_ns=replayed.end_ns,
         verdicts=verdicts,
-        cassette=next(iter(_places(replayed.cassette, folder)), None),
+        cassette=_recording(replayed.cassette, folder),
         report=False,
         log=run.summary.log,
     )
@@ -65,6 +64,11 @@ def _places(written: str, folder: Path) -> list[Path]:
         return []
     paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))
     return list(dict.fromkeys(path.resolve() for path in paths if path.exists()))
+
+
+def _recording(written: str, folder: Path) -> Path | None:
+    """Return a folder of recorded answers, or None if it is gone. Its questions then count as unanswered."""
+    return next(filter(Path.is_dir, _places(written, folder)), None)
 
 
 def _own_archive(run: Finished, replayed: Replayed) -> Path:
@@ -94,6 +98,6 @@ def answers_of(run: Finished) -> list[Answers]:
     """Return how each model's questions were answered in a what-if that has just ended."""
     return [
         Answers(model, n.requests, n.recorded, n.asked, n.unanswered, round(100 * n.recorded / n.requests, 2))
-        for model, n in msgspec.convert(run.summary.run["coverage"], dict[str, Coverage]).items()
+        for model, n in run.coverage().items()
         if n.requests
     ]

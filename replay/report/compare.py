@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.rules.changes import differences
+from quorum.replay.cassette.gateway import Coverage
 from quorum.replay.explain.evidence import shorten
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.replay.report.results import Ended, Summary
@@ -44,6 +45,13 @@ class Finished(NamedTuple):
             return cls(folder, book, msgspec.json.decode(data, type=Summary))
         except (OSError, *UNREADABLE) as error:
             raise ArchiveError(f"{path}: not a valid summary: {error}") from None
+
+    def coverage(self) -> dict[str, Coverage]:
+        """Return how each model's questions were answered. Raises ArchiveError if the summary is damaged."""
+        try:
+            return msgspec.convert(self.summary.run.get("coverage", {}), dict[str, Coverage])
+        except msgspec.ValidationError as error:
+            raise ArchiveError(f"{self.folder / SUMMARY}: not a valid summary: {error}") from None
 
     @property
     def caveats(self) -> tuple[str, ...]:
@@ -88,7 +96,7 @@ def compare(a: Finished, b: Finished) -> Compared:
     for name in METRICS:
         one, other = a.summary.metrics.get(name), b.summary.metrics.get(name)
         metrics.append(MetricPair(name, one, other, None if one is None or other is None else round(other - one, 6)))
-    own = [f"{name}: {caveat}" for name, run in (("A", a), ("B", b)) for caveat in run.caveats]
+    own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *_unanswered(run))]
     return Compared(settings, metrics, [*_unlike(a.summary, b.summary), *own])
 
 
@@ -99,6 +107,15 @@ def shown(value: object) -> str:
     if isinstance(value, dict) and tuple(value) == Code.__struct_fields__:
         return f"{value['file']} ({value['sha256']!s:.8})"
     return shorten(msgspec.json.encode(value).decode() if isinstance(value, dict | tuple) else str(value), VALUE_CHARS)
+
+
+def _unanswered(run: Finished) -> Iterator[str]:
+    for model, count in run.coverage().items():
+        if count.unanswered:
+            yield (
+                f"{model} has no answer to {count.unanswered:,} of {count.requests:,} questions and did not vote on"
+                " them, which may explain a difference; `quorum record` asks it."
+            )
 
 
 def _unlike(a: Summary, b: Summary) -> Iterator[str]:

@@ -134,6 +134,12 @@ venue:  # the simulated exchange
 
 operators: {{}}  # who may command the book: name and public key (quorum control key)
 """
+_FOR_ANY_BOOK = {
+    "asked_says": "models that vote",
+    "currency": "the book's currency",
+    "mode_says": "how the models' vote and the rule combine",
+    "venue_says": "delay of an order on its way to the venue, and of the fill on its way back",
+}
 
 
 def descriptions() -> dict[str, str]:
@@ -141,5 +147,5 @@ def descriptions() -> dict[str, str]:
     found, section = {}, ""
     for indent, name, comment in re.findall(r"^(  )?(\w+):.*?(?:  # (.*))?$", BOOK, re.MULTILINE):
         section = section if indent else name
-        found[f"{section}.{name}" if indent else name] = comment
+        found[f"{section}.{name}" if indent else name] = comment.format_map(_FOR_ANY_BOOK)
     return found

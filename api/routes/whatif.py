@@ -1,0 +1,175 @@
+"""Compares two runs, and replays a run with a change. A what-if is served as a run until newer ones displace it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from http import HTTPStatus
+from itertools import count
+from pathlib import Path
+from shutil import rmtree
+from tempfile import TemporaryDirectory
+from typing import Annotated
+
+import msgspec
+from fastapi import APIRouter, FastAPI, HTTPException, Query, Request
+from pydantic import BaseModel, Field
+from quorum.api.sources import Sources
+
+from quorum.api.security.scopes import needs
+from quorum.api.wire import Json, Served, returns
+from quorum.replay.difference.changes import Change, Changeable, changeable, changed_book
+from quorum.replay.difference.child import replay_in_child
+from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
+from quorum.replay.difference.whatif import FROM_LIVE, Answers, answers_of
+from quorum.replay.report.compare import Finished
+from quorum.schemas.errors import QuorumError
+
+MAX_RUNNING = 2
+MAX_KEPT = 8
+MAX_KEPT_BYTES = 2 << 30
+MAX_COMPARISONS = 8
+Word = Annotated[str, Field(max_length=100)]
+Whole = Annotated[int, Field(ge=-(2**53), le=2**53)]
+
+
+class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False):
+    """What to do differently. `GET` on the same path lists the choices. Whatever is left out stays as it was."""
+
+    settings: dict[Word, bool | Whole | float | Word | None] = Field(
+        default={}, max_length=100, description="New values by path.", examples=[{"risk.order_pct": 5}]
+    )
+    models: list[Word] | None = Field(default=None, max_length=32, description="All models that vote.")
+    rule: Word | None = Field(default=None, description="Name of a rule. Its parameters go into `settings`.")
+
+
+class WhatIf(msgspec.Struct, frozen=True):
+    """A finished what-if. `book` is the id of the new run, which is B in the comparison."""
+
+    book: str
+    answers: list[Answers]
+    comparison: Comparison
+
+
+class Comparisons:
+    """The latest comparisons. They are computed one at a time, and requests for the same one share the work."""
+
+    def __init__(self, thread: ThreadPoolExecutor) -> None:
+        self._thread = thread
+        self._known: dict[object, asyncio.Future[Comparison]] = {}
+
+    async def of(self, a: Path, b: Path) -> Comparison:
+        """Return the comparison of two runs. It is computed again once a new run has replaced one of them."""
+        key = tuple((folder, folder.exists() and folder.stat().st_mtime_ns) for folder in (a, b))
+        if key not in self._known and len(self._known) >= MAX_COMPARISONS:
+            oldest = next((each for each, work in self._known.items() if work.done()), None)
+            if oldest is None:
+                raise _busy(f"{MAX_COMPARISONS} comparisons")
+            del self._known[oldest]
+        work = self._known.pop(key, None) or asyncio.wrap_future(self._thread.submit(compare_runs, a, b))
+        self._known[key] = work
+        return await asyncio.shield(work)
+
+
+class WhatIfs:
+    """Runs a few what-ifs at a time, and keeps the latest in a temporary folder."""
+
+    def __init__(self, root: Path, sources: Sources, comparisons: Comparisons) -> None:
+        self._root, self._sources, self._comparisons = root.resolve(), sources, comparisons
+        self._numbers = count(1)
+        self._running: dict[Path, Path] = {}
+        """The folder that each running what-if writes, and the run that it reads."""
+        self._kept: dict[str, tuple[Path, int]] = {}
+        """Folder and bytes by id, oldest first."""
+
+    async def run(self, original: Path, change: Change) -> WhatIf:
+        """Replay a run with a change, and serve the result."""
+        if len(self._running) >= MAX_RUNNING:
+            raise _busy(f"{MAX_RUNNING} what-ifs")
+        out = self._root / f"what-if-{next(self._numbers)}"
+        self._running[out] = original
+        try:
+            await replay_in_child(original, change, out)
+            comparison = await self._comparisons.of(original, out)
+            answers = answers_of(Finished.read(out))
+            return WhatIf(await self._keep(out), answers, comparison.page())
+        except BaseException:
+            await asyncio.to_thread(rmtree, out, ignore_errors=True)
+            raise
+        finally:
+            del self._running[out]
+
+    async def _keep(self, out: Path) -> str:
+        """Remove the oldest results that are not in use until a new one fits, serve it, and return its id."""
+        size, kept = await asyncio.to_thread(_bytes_in, out), self._kept
+        while len(kept) >= MAX_KEPT or size + sum(each for _, each in kept.values()) > MAX_KEPT_BYTES:
+            oldest = next((id for id, (folder, _) in kept.items() if folder not in self._running.values()), None)
+            if oldest is None:
+                break
+            self._sources.remove(oldest)
+            await asyncio.to_thread(rmtree, kept.pop(oldest)[0], ignore_errors=True)
+        id = self._sources.add_run(out).id
+        kept[id] = out, size
+        return id
+
+
+def _bytes_in(folder: Path) -> int:
+    return sum(file.stat().st_size for file in folder.rglob("*"))
+
+
+def _busy(what: str) -> HTTPException:
+    return HTTPException(HTTPStatus.TOO_MANY_REQUESTS, f"{what} are running; try again shortly", {"retry-after": "5"})
+
+
+def _folder(sources: Sources, book: str) -> Path:
+    folder = sources.find(book).folder
+    if folder is None:
+        raise QuorumError(f"{book} is live, and this needs a finished run; {FROM_LIVE}")
+    return folder
+
+
+@asynccontextmanager
+async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
+    thread = ThreadPoolExecutor(1, "compare")
+    with TemporaryDirectory(prefix="quorum-what-if-", ignore_cleanup_errors=True) as root:
+        app.state.comparisons = Comparisons(thread)
+        app.state.what_ifs = WhatIfs(Path(root), app.state.sources, app.state.comparisons)
+        try:
+            yield
+        finally:
+            thread.shutdown(wait=False, cancel_futures=True)
+
+
+router = APIRouter(prefix="/api/v1", tags=["what if"], lifespan=_lifespan)
+
+
+@router.get("/compare", **returns(Comparison))
+async def compare(
+    request: Request,
+    sources: Served,
+    a: str,
+    b: str,
+    offset: Annotated[int, Query(ge=0)] = 0,
+    limit: Annotated[int, Query(ge=1, le=500)] = PAGE,
+) -> Json:
+    """Compare two runs, given by id. `offset` and `limit` page through the decisions that differ."""
+    comparisons: Comparisons = request.app.state.comparisons
+    return Json((await comparisons.of(_folder(sources, a), _folder(sources, b))).page(offset, limit))
+
+
+@router.get("/books/{book}/what-if", **returns(Changeable))
+async def what_if_options(sources: Served, book: str) -> Json:
+    """List the settings, models and rules that a what-if of this run may change, with their values in the run."""
+    folder = _folder(sources, book)
+    return Json(await asyncio.to_thread(lambda: changeable(Finished.read(folder).book)))
+
+
+@router.post("/books/{book}/what-if", dependencies=[needs("replay")], **returns(WhatIf))
+async def what_if(request: Request, sources: Served, book: str, body: WhatIfRequest) -> Json:
+    """Replay a run's inputs with a change, and answer when that is done. Calls no paid model. Needs `replay`."""
+    folder, change = _folder(sources, book), Change(**body.model_dump())
+    await asyncio.to_thread(lambda: changed_book(Finished.read(folder).book, change))  # refuses without a process
+    what_ifs: WhatIfs = request.app.state.what_ifs
+    return Json(await what_ifs.run(folder, change))

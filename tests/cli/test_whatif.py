@@ -1,0 +1,118 @@
+"""`quorum whatif` finds a run's inputs again, asks no model, and runs no code from the run's folder."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from quorum.schemas.book.code import Code
+from tests.cli.commands import refusal
+from tests.cli.test_own_voters import REPLAY, succeeds, write_book
+from tests.replay.cassettes import bars
+
+RULE = "from quorum import LONG, rule\n\n@rule\ndef always(bar, last):\n    return LONG\n"
+
+
+@pytest.fixture(autouse=True)
+def _a_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    bars(Path("archive"), 300)
+    write_book({"kind": "trend"})
+    succeeds(*REPLAY)
+
+
+def forge(file: str, **fields: Any) -> None:
+    path = Path("run", file)
+    path.write_bytes(msgspec.json.encode(json.loads(path.read_text()) | fields))
+
+
+def test_a_kept_what_if_can_be_compared_and_audited() -> None:
+    printed = succeeds("whatif", "run", "--with", "vader", "--without", "m", "--out", "kept")
+    assert "vader: recorded answers cover 0 % of 20 questions; 20 computed, 0 unanswered" in printed
+    assert "First difference: VerdictRequested at" in printed
+    assert printed.startswith(succeeds("compare", "run", "kept"))
+    assert "every byte equal" in succeeds("audit", "kept")
+
+
+@pytest.mark.parametrize("log", ["full", "decisions"])
+def test_an_outside_model_answers_only_from_the_record(log: str) -> None:
+    write_book()
+    succeeds(*REPLAY, "--log", log)
+    Path("ran").unlink()
+    same = json.loads(succeeds("whatif", "run", "--json"))
+    assert (same["comparison"]["first"], same["answers"][0]["recorded_pct"]) == (None, 100)
+    assert "B: m has no answer to " in succeeds("whatif", "run", "--set", "analysts.every_min=5")
+    assert not Path("ran").exists()
+
+
+def test_a_hosted_model_in_a_forged_book_is_not_called() -> None:
+    forge("book.json", models={"m": {"kind": "openai", "model_id": "x", "endpoint": "http://127.0.0.1:1/v1"}})
+    assert "cover 0 % of 20 questions; 0 computed, 20 unanswered" in succeeds("whatif", "run")
+    assert not list(Path().glob("c/*"))
+
+
+def test_a_runs_own_rule_runs_only_if_it_is_named_or_trusted() -> None:
+    Path("always.py").write_text(RULE)
+    assert "First difference: PositionWanted" in succeeds("whatif", "run", "--rule", "always.py", "--out", "own")
+    assert "quorum strategy trust" in refusal("whatif", "own")
+    succeeds("whatif", "own", "--rule", "ema_cross")
+    succeeds("strategy", "trust", "always.py")
+    assert "No difference" in succeeds("whatif", "own")
+
+
+@pytest.mark.parametrize(("section", "setting"), [("strategy", "rule"), ("risk", "code")])
+def test_code_under_the_name_of_a_library_rule_is_not_run(section: str, setting: str) -> None:
+    code = msgspec.structs.replace(Code.of("pairs.py", "open('ran', 'w')"), files=())
+    forge("book.json", **{section: {setting: code}})
+    assert "is not trusted" in refusal("whatif", "run")
+    assert not Path("ran").exists()
+
+
+def test_the_archive_is_recognized_by_its_contents(monkeypatch: pytest.MonkeyPatch) -> None:
+    bars(Path("elsewhere/archive"), 200)
+    Path("run").rename("elsewhere/run")
+    with monkeypatch.context() as inner:
+        inner.chdir("elsewhere")
+        assert "No difference" in succeeds("whatif", "run")
+    Path("archive").rename("moved")
+    assert "has changed since the run" in refusal("whatif", "elsewhere/run")
+    assert "No difference" in succeeds("whatif", "elsewhere/run", "--archive", "moved")
+    assert "The periods differ" in succeeds("whatif", "elsewhere/run", "--archive", "elsewhere/archive")
+
+
+@pytest.mark.parametrize(
+    ("archive", "expected"), [("s3://evil/x", "only if you name it"), ("gone", "not found"), ("a.csv", "has changed")]
+)
+def test_a_forged_archive_is_neither_contacted_nor_quoted(archive: str, expected: str) -> None:
+    Path("a.csv").write_text("secret\n")
+    forge("replay.json", archive=archive)
+    assert expected in refusal("whatif", "run")
+
+
+@pytest.mark.parametrize("place", ["s3://evil/x", "book.yaml"])
+def test_forged_recordings_are_not_opened(place: str) -> None:
+    succeeds(*REPLAY, "--log", "decisions")
+    forge("replay.json", verdicts=place, cassette=place)
+    assert "No difference" in succeeds("whatif", "run")
+
+
+def test_mistakes_get_one_sentence() -> None:
+    for arguments, expected in {
+        "--set risk.order_pct": "write SETTING=VALUE",
+        "--set risk.order_pc=1": "did you mean risk.order_pct?",
+        "--set risk.order_pct=nan": "risk.order_pct",
+        "--without x": "the choices are: m",
+        "--without m": "use advisory",
+        "--rule x": "there is no rule 'x'",
+        "--rule ema_trend --set strategy.with.x=1": "ema_trend.py",
+        "--out run": "would replace",
+    }.items():
+        assert expected in refusal("whatif", "run", *arguments.split())
+    forge("summary.json", interrupted=True)
+    assert "was interrupted" in refusal("whatif", "run")
+    Path("run/replay.json").unlink()
+    assert "live session" in refusal("whatif", "run")

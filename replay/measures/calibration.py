@@ -11,8 +11,10 @@ from collections.abc import Iterable, Sequence
 from math import fsum
 
 import msgspec
+import numpy as np
 
-from quorum.agents.rules.accuracy import BINS, bin_of
+from quorum.agents.frame import Floats
+from quorum.agents.rules.accuracy import BINS
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 
 DIGITS = 6
@@ -62,14 +64,14 @@ def calibrations(outcomes: Iterable[OutcomeMeasured]) -> dict[str, Calibration]:
     return {name: calibration_of(by_model[name]) for name in names}
 
 
-def calibration_of(predictions: Sequence[tuple[float, bool]]) -> Calibration:
+def calibration_of(predictions: Sequence[tuple[float, bool]] | Floats) -> Calibration:
     """Measure one or more predictions, each given as its confidence and whether it came true."""
-    total, hits = len(predictions), sum(correct for _, correct in predictions)
+    confidence, correct = np.asarray(predictions, dtype=np.float64).T
+    total, hits = len(correct), int(correct.sum())
     base = hits / total
-    binned: list[list[tuple[float, bool]]] = [[] for _ in range(BINS)]
-    for confidence, correct in predictions:
-        binned[bin_of(confidence)].append((confidence, correct))
-    bins = [_bin(k, members) for k, members in enumerate(binned)]
+    binned = np.minimum((confidence * BINS).astype(np.int8), BINS - 1)  # `bin_of`, for a whole column
+    members = (np.flatnonzero(binned == k) for k in range(BINS))
+    bins = [_bin(k, confidence[rows], correct[rows]) for k, rows in enumerate(members)]
     means = [(one.predictions, one.mean_confidence, one.hit_rate) for one in bins]
     off = [n * (mean - rate) ** 2 for n, mean, rate in means if mean is not None and rate is not None]
     apart = [n * (rate - base) ** 2 for n, _, rate in means if rate is not None]
@@ -78,8 +80,8 @@ def calibration_of(predictions: Sequence[tuple[float, bool]]) -> Calibration:
     return Calibration(
         predictions=total,
         hits=hits,
-        mean_confidence=round(fsum(confidence for confidence, _ in predictions) / total, DIGITS),
-        brier=round(fsum((confidence - correct) ** 2 for confidence, correct in predictions) / total, DIGITS),
+        mean_confidence=round(fsum(confidence.data) / total, DIGITS),
+        brier=round(fsum(np.square(confidence - correct).data) / total, DIGITS),
         reliability=round(fsum(off) / total, DIGITS),
         resolution=round(fsum(apart) / total, DIGITS),
         uncertainty=round(base * (1.0 - base), DIGITS),
@@ -87,13 +89,13 @@ def calibration_of(predictions: Sequence[tuple[float, bool]]) -> Calibration:
     )
 
 
-def _bin(k: int, members: Sequence[tuple[float, bool]]) -> Bin:
-    count = len(members)
+def _bin(k: int, confidence: Floats, correct: Floats) -> Bin:
+    count = len(correct)
     return Bin(
         confidence_from=k / BINS,
         predictions=count,
-        mean_confidence=fsum(confidence for confidence, _ in members) / count if count else None,
-        hit_rate=sum(correct for _, correct in members) / count if count else None,
+        mean_confidence=fsum(confidence.data) / count if count else None,
+        hit_rate=int(correct.sum()) / count if count else None,
     )
 
 

@@ -94,8 +94,8 @@ def round_trip_rows(results: Results) -> Iterator[Row]:
             _rounded(trip.fees),
             _rounded(trip.net) if is_closed else None,
             _rounded(trip.net / trip.entry_notional * 100) if is_closed and trip.entry_notional else None,
-            _inert(why_entered),
-            _inert(why_exited),
+            inert(why_entered),
+            inert(why_exited),
             " ".join(trip.entry_orders),
             " ".join(trip.exit_orders),
         )
@@ -106,9 +106,9 @@ def _rounded(quotient: Decimal) -> Decimal:
     return Decimal(f"{quotient:.15g}")
 
 
-def _inert(reason: str) -> str:
-    """Return a reason on one line, quoted if a spreadsheet would run it as a formula."""
-    line = " ".join(reason.split())
+def inert(text: str) -> str:
+    """Return a text on one line, quoted if a spreadsheet would run it as a formula."""
+    line = " ".join(text.split())
     return f"'{line}" if line.startswith(("=", "+", "-", "@")) else line
 
 

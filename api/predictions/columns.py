@@ -1,0 +1,78 @@
+"""Each model's answers and outcomes as columns, so that a year of them is filtered in milliseconds."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any, Literal, NamedTuple, get_args
+
+import numpy as np
+from numpy.typing import NDArray
+
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
+from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
+from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven
+
+Timeframe = Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d", "1w"]
+"""Class of a measured horizon, named after its lower bound: `1h` is from one hour to just under four."""
+TIMEFRAMES: tuple[Timeframe, ...] = get_args(Timeframe)
+_BOUNDS_NS = np.array([5, 15, 30, 60, 240, 1440, 10_080]) * NS_PER_MIN
+
+Table = dict[str, NDArray[Any]]
+_ANSWER = {"at": "i8", "symbol": "i2", "result": "i2", "latency_ms": "f8", "prompt": "f8", "reply": "f8", "cost": "O"}
+_OUTCOME = {"at": "i8", "until": "i8", "symbol": "i2", "buy": "?", "confidence": "f8", "move": "f8", "correct": "?"}
+
+
+class Columns(NamedTuple):
+    """Tables by model, the vote last. Each is sorted by `at`, the time of the answer."""
+
+    symbols: list[str]
+    """Instruments, by their code in the column `symbol`."""
+    results: list[str]
+    """Actions and reasons of failure, by their code in the column `result`."""
+    answers: dict[str, Table]
+    outcomes: dict[str, Table]
+
+
+def columns_of(events: Sequence[Event]) -> Columns:
+    """Build the columns from verdicts, votes and outcomes."""
+    symbols: dict[str, int] = defaultdict(lambda: len(symbols))
+    results: dict[str, int] = defaultdict(lambda: len(results))
+    answers: dict[str, list[tuple[object, ...]]] = defaultdict(list)
+    outcomes: dict[str, list[tuple[object, ...]]] = defaultdict(list)
+    for event in events:
+        at = event.observed_at
+        if isinstance(event, VerdictGiven | VerdictFailed):
+            result = results[event.action if isinstance(event, VerdictGiven) else event.reason]
+            spent = (event.latency_ms, event.prompt_tokens, event.reply_tokens, event.cost_usd)
+            answers[event.model].append((at, symbols[event.instrument], result, *spent))
+        elif isinstance(event, ConsensusReached | ConsensusFailed):
+            result = results[event.action if isinstance(event, ConsensusReached) else event.reason]
+            answers[VOTE_NAME].append((at, symbols[event.instrument], result, 0, 0, 0, NOTHING))
+        elif isinstance(event, OutcomeMeasured):
+            measured = (event.action == "BUY", event.confidence, event.return_pct, event.correct)
+            outcomes[event.model].append((at - event.horizon_ms * NS_PER_MS, at, symbols[event.instrument], *measured))
+    names = sorted({*answers, *outcomes}, key=lambda name: (name == VOTE_NAME, name))
+    tables = {name: _table(outcomes[name], _OUTCOME) for name in names}
+    for table in tables.values():
+        table["timeframe"] = np.searchsorted(_BOUNDS_NS, table["until"] - table["at"], side="right")
+    return Columns(list(symbols), list(results), {name: _table(answers[name], _ANSWER) for name in names}, tables)
+
+
+def _table(rows: list[tuple[object, ...]], types: dict[str, str]) -> Table:
+    records = np.array(rows, dtype=list(types.items()))
+    order = np.argsort(records["at"], kind="stable")
+    return {name: records[name][order] for name in types}
+
+
+def between(table: Table, start: int, end: int) -> Table:
+    """Return the rows from `start` to just before `end`, without copying them."""
+    rows = slice(*table["at"].searchsorted((start, end)))
+    return {name: column[rows] for name, column in table.items()}
+
+
+def where(table: Table, name: str, code: int) -> Table:
+    """Return the rows that have this code in a column."""
+    rows = table[name] == code
+    return table if rows.all() else {key: column[rows] for key, column in table.items()}

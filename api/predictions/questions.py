@@ -1,0 +1,141 @@
+"""The questions that a book put to its models, each with the answers, the vote and the outcome."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+import msgspec
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened
+from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
+
+Closing = ConsensusReached | ConsensusFailed | QuestionScreened
+Result = Literal["consensus", "fallback", "disagreement", "no_quorum", "abstained", "screened"]
+
+
+class PredictionOutcome(msgspec.Struct, kw_only=True):
+    """What the price did after a BUY or SELL, before costs."""
+
+    horizon_ms: int
+    return_pct: float
+    correct: bool
+
+
+class ModelAnswer(msgspec.Struct, kw_only=True):
+    """What one model said. Its texts may quote tweets: treat them as untrusted."""
+
+    model: str
+    event: str | None = None
+    """Id of the verdict in the log."""
+    action: Action | None = None
+    """Null if the model gave no usable answer."""
+    confidence: float | None = None
+    """0 with HOLD is an abstention."""
+    counted_as: Action | None = None
+    """HOLD if the confidence was below the book's minimum. Null if no vote counted this answer."""
+    failure: str = ""
+    reasoning: str = ""
+    key_factors: tuple[str, ...] = ()
+    risk_note: str = ""
+    outcome: PredictionOutcome | None = None
+
+
+class RecordedVote(msgspec.Struct, kw_only=True):
+    """How one question ended."""
+
+    event: str
+    """Id of the event that closed the question."""
+    seq: int
+    at: int
+    result: Result
+    action: Action | None
+    """Null without a consensus, like `confidence`."""
+    confidence: float | None
+    answers: list[ModelAnswer]
+    indicators: PricePart | None
+    """The market data that the models were shown."""
+    outcome: PredictionOutcome | None
+    """Null until the horizon ends, and for anything but BUY and SELL."""
+
+
+class Questions:
+    """An index of closed questions. Every lookup takes a journal position, and shows nothing that came after it."""
+
+    def __init__(self, events: Sequence[Event]) -> None:
+        """Index requests, verdicts, votes and outcomes, given in log order."""
+        self.closings: dict[str, list[Closing]] = defaultdict(list)
+        self.requests: dict[str, VerdictRequested] = {}
+        self._answers: dict[str, list[VerdictGiven | VerdictFailed]] = defaultdict(list)
+        self._outcomes: dict[str, OutcomeMeasured] = {}
+        for event in events:
+            if isinstance(event, VerdictRequested):
+                self.requests[event.question] = event
+            elif isinstance(event, OutcomeMeasured):
+                self._outcomes[event.prediction] = event
+            elif isinstance(event, Closing):
+                self.closings[event.instrument].append(event)
+            elif isinstance(event, VerdictGiven | VerdictFailed):
+                self._answers[event.question].append(event)
+
+    def closed(self, instrument: str, seq: int) -> Iterator[Closing]:
+        """Yield the events that closed questions about an instrument, newest first."""
+        closings = self.closings.get(instrument, [])
+        return (closings[k] for k in reversed(range(bisect_right(closings, seq, key=lambda event: event.seq))))
+
+    def vote(self, closing: Closing, seq: int) -> RecordedVote:
+        """Describe a closed question."""
+        reached = closing if isinstance(closing, ConsensusReached) else None
+        request = self.requests.get(closing.question)
+        prices = (part for part in request.prompt if isinstance(part, PricePart)) if request else ()
+        return RecordedVote(
+            event=closing.id,
+            seq=closing.seq,
+            at=closing.observed_at,
+            result=_result(closing),
+            action=reached.action if reached else None,
+            confidence=reached.confidence if reached else None,
+            answers=self._answers_to(closing, seq),
+            indicators=next((part for part in prices if part.instrument == closing.instrument), None),
+            outcome=self._outcome(closing, seq),
+        )
+
+    def _answers_to(self, closing: Closing, seq: int) -> list[ModelAnswer]:
+        """Return each model's first answer, even if the vote did not wait for it."""
+        votes = () if isinstance(closing, QuestionScreened) else closing.votes
+        counted = {vote.verdict: vote.action for vote in votes}
+        found = {vote.model: ModelAnswer(model=vote.model, failure=vote.failure) for vote in votes}
+        for event in reversed(self._answers.get(closing.question, [])):
+            if event.seq > seq:
+                continue
+            if isinstance(event, VerdictFailed):
+                found[event.model] = ModelAnswer(model=event.model, event=event.id, failure=event.reason)
+            else:
+                found[event.model] = ModelAnswer(
+                    model=event.model,
+                    event=event.id,
+                    action=event.action,
+                    confidence=event.confidence,
+                    counted_as=counted.get(event.id),
+                    reasoning=event.reasoning,
+                    key_factors=event.key_factors,
+                    risk_note=event.risk_note,
+                    outcome=self._outcome(event, seq),
+                )
+        return list(found.values())
+
+    def _outcome(self, prediction: Event, seq: int) -> PredictionOutcome | None:
+        found = self._outcomes.get(prediction.id)
+        if found is None or found.seq > seq:
+            return None
+        return PredictionOutcome(horizon_ms=found.horizon_ms, return_pct=found.return_pct, correct=found.correct)
+
+
+def _result(closing: Closing) -> Result:
+    if isinstance(closing, ConsensusReached):
+        return "fallback" if closing.fallback else "consensus"
+    return closing.reason if isinstance(closing, ConsensusFailed) else "screened"

@@ -1,0 +1,225 @@
+"""Accuracy, calibration, latency, errors and cost of each model and of the vote. Rates are from 0 to 1."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from typing import Literal
+
+import msgspec
+import numpy as np
+
+from quorum.agents.consensus import ACTIONS
+from quorum.api.predictions.columns import TIMEFRAMES, Columns, Table, Timeframe, between, where
+from quorum.api.predictions.intervals import effective_size, wilson
+from quorum.replay.measures.calibration import DIGITS, Calibration, calibration_of
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.events.accounting import VOTE_NAME
+from quorum.schemas.fields import LATEST_NS
+
+MAX_PERIODS = 60
+PERIODS_NS = (60 * NS_PER_MIN, 360 * NS_PER_MIN, *(days * NS_PER_DAY for days in (1, 7, 28, 91, 364, 3640)))
+METHOD = (
+    "A prediction is a BUY or SELL. It is a hit if the price moved that way by the end of its horizon, before costs.",
+    "Intervals are 95% intervals for the effective sample size, which counts overlapping horizons only once.",
+    "The base rate is the accuracy of guessing with the same mix of BUY and SELL over the same horizons.",
+)
+
+
+class HitRate(msgspec.Struct, kw_only=True):
+    """How often predictions came true."""
+
+    predictions: int
+    effective_predictions: float
+    """Number of independent predictions that these are worth, given that their horizons overlap."""
+    hits: int
+    rate: float
+    low: float
+    """Lower bound of the 95% interval of `rate`, for the effective sample size."""
+    high: float
+    base_rate: float
+    """Rate of guessing with the same mix of BUY and SELL."""
+    always_buy_rate: float
+    """Share of the horizons over which the price rose."""
+    versus_base: Literal["better", "worse", "unclear"]
+    """`unclear` if the interval contains the base rate."""
+
+
+class AccuracyPeriod(msgspec.Struct, kw_only=True):
+    """The predictions made in one period."""
+
+    start: int
+    accuracy: HitRate
+
+
+class Latency(msgspec.Struct, kw_only=True):
+    """Time to a valid answer."""
+
+    mean_ms: float
+    p50_ms: float
+    p99_ms: float
+    max_ms: float
+
+
+class ModelScore(msgspec.Struct, kw_only=True):
+    """The record of one model, or of the vote under the name `consensus`."""
+
+    model: str
+    accuracy: HitRate | None
+    """Null if no prediction has been measured, like `calibration`."""
+    over_time: list[AccuracyPeriod]
+    """Periods without predictions are left out."""
+    calibration: Calibration | None
+    answers: int
+    """Number of answers, including errors."""
+    actions: dict[str, int]
+    errors: dict[str, int]
+    """Questions without a usable answer, or without a consensus, by reason."""
+    latency: Latency | None
+    """Null for the vote."""
+    prompt_tokens: int
+    """Tokens of valid answers, like `reply_tokens`."""
+    reply_tokens: int
+    cost_usd: Decimal
+    """Cost of all answers, including errors."""
+
+
+class ScoreFilter(msgspec.Struct, kw_only=True):
+    """The filters that were applied. Times refer to when a prediction was made."""
+
+    symbol: str | None = None
+    timeframe: Timeframe | None = None
+    start: int | None = None
+    end: int | None = None
+    """Exclusive."""
+
+
+class ScoreOptions(msgspec.Struct, kw_only=True):
+    """The filter values for which the book has data."""
+
+    symbols: list[str]
+    timeframes: list[Timeframe]
+    start: int | None
+    end: int | None
+
+
+class ModelScores(msgspec.Struct, kw_only=True):
+    """The records of a book's models. The vote comes last."""
+
+    book: str
+    kind: Literal["run", "live"]
+    filter: ScoreFilter
+    options: ScoreOptions
+    period_ns: int
+    """Length of the periods in `over_time`."""
+    models: list[ModelScore]
+    notes: list[str]
+    """What a reader must know to judge the figures."""
+
+
+def score_models(book: str, kind: Literal["run", "live"], columns: Columns, wanted: ScoreFilter) -> ModelScores:
+    """Score every model on the rows that pass the filter."""
+    outcomes = {name: _filtered(table, columns, wanted) for name, table in columns.outcomes.items()}
+    first, last = _span(outcomes.values()) or (0, 0)
+    period_ns = next(length for length in PERIODS_NS if last // length - first // length < MAX_PERIODS)
+    periods = range(first - first % period_ns, last, period_ns)
+    return ModelScores(
+        book=book,
+        kind=kind,
+        filter=wanted,
+        options=_options(columns),
+        period_ns=period_ns,
+        models=[
+            _score(name, _filtered(answers, columns, wanted), outcomes[name], columns.results, periods)
+            for name, answers in columns.answers.items()
+        ],
+        notes=_notes(kind, columns, wanted),
+    )
+
+
+def _notes(kind: str, columns: Columns, wanted: ScoreFilter) -> list[str]:
+    if not columns.answers:
+        return ["The log has no answers of models: the book has asked none, or the run did not keep them."]
+    notes = list(METHOD)
+    if not any(len(table["at"]) for table in columns.outcomes.values()):
+        notes.append("The log has no outcomes: no horizon has ended, or the run did not keep them.")
+    if wanted.timeframe:
+        notes.append("The timeframe applies to accuracy and calibration, not to answers, latency and cost.")
+    if kind == "live":
+        notes.append("The figures cover the history that this server holds, which may be less than the book's life.")
+    else:
+        notes.append("In a backtest, the latency of a built-in voter is a setting, and cost includes recorded answers.")
+    return notes
+
+
+def _filtered(table: Table, columns: Columns, wanted: ScoreFilter) -> Table:
+    table = between(table, wanted.start or 0, LATEST_NS if wanted.end is None else wanted.end)
+    if wanted.symbol:
+        table = where(table, "symbol", columns.symbols.index(wanted.symbol) if wanted.symbol in columns.symbols else -1)
+    if wanted.timeframe and "timeframe" in table:
+        table = where(table, "timeframe", TIMEFRAMES.index(wanted.timeframe))
+    return table
+
+
+def _span(tables: Iterable[Table]) -> tuple[int, int] | None:
+    """Return the start and the exclusive end of the rows, or None if there are none."""
+    times = [table["at"] for table in tables if len(table["at"])]
+    return (min(int(at[0]) for at in times), max(int(at[-1]) for at in times) + 1) if times else None
+
+
+def _options(columns: Columns) -> ScoreOptions:
+    measured = columns.outcomes.values()
+    start, end = _span([*columns.answers.values(), *measured]) or (None, None)
+    timeframes = [name for code, name in enumerate(TIMEFRAMES) if any(code in table["timeframe"] for table in measured)]
+    return ScoreOptions(symbols=sorted(columns.symbols), timeframes=timeframes, start=start, end=end)
+
+
+def _score(model: str, answers: Table, outcomes: Table, results: Sequence[str], periods: range) -> ModelScore:
+    counts = sorted(zip(results, np.bincount(answers["result"], minlength=len(results)).tolist(), strict=True))
+    valid = np.array([result in ACTIONS for result in results], dtype=bool)[answers["result"]]
+    latency = None
+    if model != VOTE_NAME and valid.any():
+        waits = answers["latency_ms"][valid]
+        p50, p99, longest = np.quantile(waits, (0.5, 0.99, 1), method="inverted_cdf").tolist()
+        latency = Latency(mean_ms=round(float(waits.mean()), 3), p50_ms=p50, p99_ms=p99, max_ms=longest)
+    accuracy = _hit_rate(outcomes)
+    return ModelScore(
+        model=model,
+        accuracy=accuracy,
+        over_time=[
+            AccuracyPeriod(start=start, accuracy=found)
+            for start in periods
+            if (found := _hit_rate(between(outcomes, start, start + periods.step)))
+        ],
+        calibration=calibration_of(np.stack((outcomes["confidence"], outcomes["correct"])).T) if accuracy else None,
+        answers=len(valid),
+        actions={result: count for result, count in counts if count and result in ACTIONS},
+        errors={result: count for result, count in counts if count and result not in ACTIONS},
+        latency=latency,
+        prompt_tokens=int(answers["prompt"].sum(where=valid)),
+        reply_tokens=int(answers["reply"].sum(where=valid)),
+        cost_usd=sum(filter(None, answers["cost"].tolist()), Decimal(0)),
+    )
+
+
+def _hit_rate(outcomes: Table) -> HitRate | None:
+    total, move = len(outcomes["at"]), outcomes["move"]
+    if not total:
+        return None
+    hits, buys, rose, fell = (
+        int(np.count_nonzero(rows)) for rows in (outcomes["correct"], outcomes["buy"], move > 0, move < 0)
+    )
+    size = effective_size(outcomes["at"], outcomes["until"])
+    low, high = (round(bound, DIGITS) for bound in wilson(hits / total, size))
+    base = round((buys * rose + (total - buys) * fell) / total**2, DIGITS)
+    return HitRate(
+        predictions=total,
+        effective_predictions=round(size, 1),
+        hits=hits,
+        rate=round(hits / total, DIGITS),
+        low=low,
+        high=high,
+        base_rate=base,
+        always_buy_rate=round(rose / total, DIGITS),
+        versus_base="better" if base < low else "worse" if base > high else "unclear",
+    )

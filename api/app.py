@@ -10,7 +10,7 @@ from fastapi import FastAPI
 from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
 from quorum.api.reference import openapi
-from quorum.api.routes import books, commands, inbox, me, overview, stream, whatif
+from quorum.api.routes import books, commands, inbox, me, overview, predictions, stream, whatif
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
@@ -23,6 +23,7 @@ ROUTERS = (
     overview.router,
     books.router,
     inbox.router,
+    predictions.router,
     commands.router,
     stream.router,
     whatif.router,

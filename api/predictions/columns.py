@@ -9,6 +9,7 @@ from typing import Any, Literal, NamedTuple, get_args
 import numpy as np
 from numpy.typing import NDArray
 
+from quorum.api.predictions.cache import Derived
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
@@ -58,6 +59,9 @@ def columns_of(events: Sequence[Event]) -> Columns:
     for table in tables.values():
         table["timeframe"] = np.searchsorted(_BOUNDS_NS, table["until"] - table["at"], side="right")
     return Columns(list(symbols), list(results), {name: _table(answers[name], _ANSWER) for name in names}, tables)
+
+
+COLUMNS = Derived(columns_of, VerdictGiven, VerdictFailed, ConsensusReached, ConsensusFailed, OutcomeMeasured)
 
 
 def _table(rows: list[tuple[object, ...]], types: dict[str, str]) -> Table:

@@ -9,8 +9,8 @@ from msgspec.structs import asdict
 
 from quorum.agents.rules.money import plain
 from quorum.api.predictions.scores import HitRate, Latency, ModelScore, ModelScores
-from quorum.replay.report.tables import inert
 from quorum.replay.measures.trades import iso
+from quorum.replay.report.tables import inert
 
 HEADER = (
     *("book", "symbol", "timeframe", "model", "row", "start", "end"),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
+from typing import NoReturn
 
 EVERY_S = 5.0
 SEND_TIMEOUT_S = 10.0
@@ -30,7 +31,7 @@ class Feed:
 
     async def serve(
         self, key: Hashable, build: Callable[[], Awaitable[str]], send: Callable[[str], Awaitable[None]]
-    ) -> None:
+    ) -> NoReturn:
         """Send a channel's messages to one client until canceled. Raises TimeoutError if the client stops reading."""
         while True:
             channel = self._channels.get(key)

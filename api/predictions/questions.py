@@ -5,16 +5,19 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Literal
+from typing import Literal, get_args
 
 import msgspec
 
+from quorum.api.predictions.cache import Derived
+from quorum.connectors.voters import Opinion
+from quorum.replay.timeline.state import QuestionEnd
+from quorum.replay.timeline.timeline import seq_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened, Vote
 from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
 
-Closing = ConsensusReached | ConsensusFailed | QuestionScreened
 Result = Literal["consensus", "fallback", "disagreement", "no_quorum", "abstained", "screened"]
 
 
@@ -67,30 +70,32 @@ class Questions:
     """An index of closed questions. Every lookup takes a journal position, and shows nothing that came after it."""
 
     def __init__(self, events: Sequence[Event]) -> None:
-        """Index requests, verdicts, votes and outcomes, given in log order."""
-        self.closings: dict[str, list[Closing]] = defaultdict(list)
-        self.requests: dict[str, VerdictRequested] = {}
+        """Index requests, verdicts, votes and outcomes."""
+        self._closings: dict[str, list[QuestionEnd]] = defaultdict(list)
+        self._requests: dict[str, VerdictRequested] = {}
         self._answers: dict[str, list[VerdictGiven | VerdictFailed]] = defaultdict(list)
         self._outcomes: dict[str, OutcomeMeasured] = {}
         for event in events:
             if isinstance(event, VerdictRequested):
-                self.requests[event.question] = event
+                self._requests[event.question] = event
             elif isinstance(event, OutcomeMeasured):
                 self._outcomes[event.prediction] = event
-            elif isinstance(event, Closing):
-                self.closings[event.instrument].append(event)
+            elif isinstance(event, QuestionEnd):
+                self._closings[event.instrument].append(event)
             elif isinstance(event, VerdictGiven | VerdictFailed):
                 self._answers[event.question].append(event)
+        for closings in self._closings.values():
+            closings.sort(key=seq_of)
 
-    def closed(self, instrument: str, seq: int) -> Iterator[Closing]:
+    def closed(self, instrument: str, seq: int) -> Iterator[QuestionEnd]:
         """Yield the events that closed questions about an instrument, newest first."""
-        closings = self.closings.get(instrument, [])
-        return (closings[k] for k in reversed(range(bisect_right(closings, seq, key=lambda event: event.seq))))
+        closings = self._closings.get(instrument, [])
+        return (closings[k] for k in reversed(range(bisect_right(closings, seq, key=seq_of))))
 
-    def vote(self, closing: Closing, seq: int) -> RecordedVote:
+    def vote(self, closing: QuestionEnd, seq: int) -> RecordedVote:
         """Describe a closed question."""
         reached = closing if isinstance(closing, ConsensusReached) else None
-        request = self.requests.get(closing.question)
+        request = self._requests.get(closing.question)
         prices = (part for part in request.prompt if isinstance(part, PricePart)) if request else ()
         return RecordedVote(
             event=closing.id,
@@ -101,41 +106,56 @@ class Questions:
             confidence=reached.confidence if reached else None,
             answers=self._answers_to(closing, seq),
             indicators=next((part for part in prices if part.instrument == closing.instrument), None),
-            outcome=self._outcome(closing, seq),
+            outcome=self._outcome(closing.id, seq),
         )
 
-    def _answers_to(self, closing: Closing, seq: int) -> list[ModelAnswer]:
+    def _answers_to(self, closing: QuestionEnd, seq: int) -> list[ModelAnswer]:
         """Return each model's first answer, even if the vote did not wait for it."""
         votes = () if isinstance(closing, QuestionScreened) else closing.votes
         counted = {vote.verdict: vote.action for vote in votes}
-        found = {vote.model: ModelAnswer(model=vote.model, failure=vote.failure) for vote in votes}
-        for event in reversed(self._answers.get(closing.question, [])):
+        found = {vote.model: self._as_counted(vote, seq) for vote in votes}
+        for event in sorted(self._answers.get(closing.question, []), key=seq_of, reverse=True):
             if event.seq > seq:
                 continue
             if isinstance(event, VerdictFailed):
                 found[event.model] = ModelAnswer(model=event.model, event=event.id, failure=event.reason)
             else:
-                found[event.model] = ModelAnswer(
-                    model=event.model,
-                    event=event.id,
-                    action=event.action,
-                    confidence=event.confidence,
-                    counted_as=counted.get(event.id),
-                    reasoning=event.reasoning,
-                    key_factors=event.key_factors,
-                    risk_note=event.risk_note,
-                    outcome=self._outcome(event, seq),
-                )
+                answer = found[event.model] = answer_of(event.model, event)
+                answer.event, answer.counted_as = event.id, counted.get(event.id)
+                answer.outcome = self._outcome(event.id, seq)
         return list(found.values())
 
-    def _outcome(self, prediction: Event, seq: int) -> PredictionOutcome | None:
-        found = self._outcomes.get(prediction.id)
+    def _as_counted(self, vote: Vote, seq: int) -> ModelAnswer:
+        """Return what the vote knows of an answer. A server keeps a live book's verdicts only for --history."""
+        answer = ModelAnswer(model=vote.model, event=vote.verdict or None, failure=vote.failure)
+        if not vote.failure:
+            answer.action = answer.counted_as = vote.action
+            answer.confidence, answer.outcome = vote.confidence, self._outcome(vote.verdict, seq)
+        return answer
+
+    def _outcome(self, prediction: str, seq: int) -> PredictionOutcome | None:
+        found = self._outcomes.get(prediction)
         if found is None or found.seq > seq:
             return None
         return PredictionOutcome(horizon_ms=found.horizon_ms, return_pct=found.return_pct, correct=found.correct)
 
 
-def _result(closing: Closing) -> Result:
+QUESTIONS = Derived(Questions, VerdictRequested, VerdictGiven, VerdictFailed, OutcomeMeasured, *get_args(QuestionEnd))
+
+
+def answer_of(model: str, said: VerdictGiven | Opinion) -> ModelAnswer:
+    """Return a model's action with its reasons."""
+    return ModelAnswer(
+        model=model,
+        action=said.action,
+        confidence=said.confidence,
+        reasoning=said.reasoning,
+        key_factors=said.key_factors,
+        risk_note=said.risk_note,
+    )
+
+
+def _result(closing: QuestionEnd) -> Result:
     if isinstance(closing, ConsensusReached):
         return "fallback" if closing.fallback else "consensus"
     return closing.reason if isinstance(closing, ConsensusFailed) else "screened"

@@ -146,7 +146,7 @@ def _notes(kind: str, columns: Columns, wanted: ScoreFilter) -> list[str]:
     if wanted.timeframe:
         notes.append("The timeframe applies to accuracy and calibration, not to answers, latency and cost.")
     if kind == "live":
-        notes.append("The figures cover the history that this server holds, which may be less than the book's life.")
+        notes.append("A model's answers, latency and cost go back only as far as `quorum serve --history`.")
     else:
         notes.append("In a backtest, the latency of a built-in voter is a setting, and cost includes recorded answers.")
     return notes

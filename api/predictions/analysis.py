@@ -1,0 +1,179 @@
+"""What the models think of an instrument: their last recorded vote, and what built-in voters make of a caller's texts.
+
+No hosted model is called and no code of the book is run, so an analysis costs nothing and cannot lead to an order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from typing import Literal
+
+import msgspec
+
+from quorum.agents.text.lexicon import polarity, words
+from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of
+from quorum.api.predictions.symbols import Subject
+from quorum.api.sources import Source
+from quorum.connectors.voters import Opinion, offline_voters
+from quorum.replay.measures.trades import iso
+from quorum.replay.timeline.state import BookState, Status
+from quorum.replay.timeline.timeline import Timeline
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.verdicts import Action, PricePart, TextPart, VerdictRequested
+
+CALLER = "caller"
+BACKTEST = "This is a finished run, not the market now."
+NO_VOTES = "This run did not keep its votes; replay it with a full log."
+FRESH = (
+    "`fresh` has the built-in voters' answers to your texts, with the indicators of the recorded vote. The texts were"
+    " not fact-checked, and the book never sees them."
+)
+
+
+class ActiveSignal(msgspec.Struct, kw_only=True):
+    """A vote to BUY or SELL that is in force. It is not an order: the book's rule and limits decide."""
+
+    book: str
+    kind: Literal["run", "live"]
+    book_status: Status
+    symbol: str
+    event: str
+    action: Action
+    confidence: float
+    agree: int
+    of: int
+    at: int
+    expires_at: int
+
+
+class Analysis(msgspec.Struct, kw_only=True):
+    """The models' view of one instrument."""
+
+    book: str
+    kind: Literal["run", "live"]
+    symbol: str
+    basis: Literal["recorded", "recorded_and_fresh"]
+    """`recorded`: everything comes from the log. `recorded_and_fresh`: `fresh` was computed for this request."""
+    as_of: int
+    """The requested time; by default the server's clock for a live book, and the end of a run."""
+    seq: int
+    price: float | None
+    priced_at: int | None
+    vote: RecordedVote | None
+    """The last question that was closed."""
+    vote_age_s: float | None
+    signal: ActiveSignal | None
+    """It may be older than `vote`: a question without a consensus does not end a signal."""
+    fresh: list[ModelAnswer]
+    notes: list[str]
+
+
+def moment(source: Source, timeline: Timeline, at: int | None) -> tuple[BookState, int]:
+    """Return the state at a time, and that time. Live books go by the clock, so signals expire if the desk is down."""
+    end = max(timeline.now, time.time_ns()) if source.kind == "live" else timeline.now
+    if at is None:
+        return timeline.state_at(timeline.last_seq), end
+    start = timeline.time_at(timeline.first_seq)
+    if not start <= at <= end:
+        raise QuorumError(f"{source.id} covers {iso(start)} to {iso(end)}; give `at` in that range, in nanoseconds")
+    return timeline.state_at(timeline.seq_at(at)), at
+
+
+def signals_of(source: Source, book: Book, state: BookState, now: int) -> list[ActiveSignal]:
+    """Return the book's votes to BUY or SELL that have not expired or been replaced."""
+    lasts_ns = book.strategy.bias_ttl_min * NS_PER_MIN
+    return [
+        ActiveSignal(
+            book=source.id,
+            kind=source.kind,
+            book_status=state.status,
+            symbol=vote.instrument,
+            event=vote.id,
+            action=vote.action,
+            confidence=vote.confidence,
+            agree=vote.agree,
+            of=vote.of,
+            at=vote.observed_at,
+            expires_at=vote.observed_at + lasts_ns,
+        )
+        for each in state.instruments
+        if (vote := each.signal) and vote.action != "HOLD" and now <= vote.observed_at + lasts_ns
+    ]
+
+
+def cautions(source: Source, timeline: Timeline, problem: str) -> list[str]:
+    """Return why a book's votes may not be current. `problem` is that of `Sources`."""
+    if source.kind == "live":
+        return [problem] if problem else []
+    return [BACKTEST] if timeline.has_votes else [BACKTEST, NO_VOTES]
+
+
+async def analyze(subject: Subject, problem: str, at: int | None = None, texts: Sequence[str] = ()) -> Analysis:
+    """Return the analysis at a time, by default now. It shows nothing that the book learned later."""
+    source, timeline, instrument = subject
+    state, now = moment(source, timeline, at)
+    book = timeline.book if at is None else timeline.book_at(state.seq)
+    held = next((each for each in state.instruments if each.instrument == instrument), None)
+    vote = (await QUESTIONS.of(timeline)).vote(held.last_vote, state.seq) if held and held.last_vote else None
+    notes = [f"The vote was recorded at {iso(vote.at)}." if vote else "The log has no vote on this symbol so far."]
+    fresh: list[ModelAnswer] = []
+    if texts:
+        request = _question(book, instrument, now, texts, vote.indicators if vote else None)
+        fresh = await asyncio.to_thread(_ask_built_in, book, request)
+        notes.append(FRESH)
+        if max(map(len, texts)) > book.text.max_chars:
+            notes.append(f"Texts were cut to the book's `text.max_chars`, {book.text.max_chars}.")
+    return Analysis(
+        book=source.id,
+        kind=source.kind,
+        symbol=instrument,
+        basis="recorded_and_fresh" if texts else "recorded",
+        as_of=now,
+        seq=state.seq,
+        price=held.price if held else None,
+        priced_at=held.priced_at if held else None,
+        vote=vote,
+        vote_age_s=round((now - vote.at) / NS_PER_S, 3) if vote else None,
+        signal=next((each for each in signals_of(source, book, state, now) if each.symbol == instrument), None),
+        fresh=fresh,
+        notes=[*cautions(source, timeline, problem), *notes],
+    )
+
+
+def _question(
+    book: Book, instrument: str, now: int, texts: Sequence[str], prices: PricePart | None
+) -> VerdictRequested:
+    """Build a question that is never logged."""
+    cut = [text[: book.text.max_chars] for text in texts]
+    parts = [TextPart(cites=CALLER, observed_at=now, source=CALLER, text=t, sentiment=polarity(words(t))) for t in cut]
+    return VerdictRequested(
+        id="",
+        key=instrument,
+        occurred_at=now,
+        observed_at=now,
+        question="",
+        instrument=instrument,
+        model="",
+        prompt=(prices, *parts) if prices else tuple(parts),
+        prompt_version=book.analysts.prompt_version,
+        prompt_sha256="",
+        deadline_at=now,
+        trigger="news",
+    )
+
+
+def _ask_built_in(book: Book, request: VerdictRequested) -> list[ModelAnswer]:
+    voters, answers = offline_voters(book), []
+    if not voters.keys() & book.asked:
+        raise QuorumError(f"the book {book.name} has no built-in voter that could read the texts; leave out `texts`")
+    for name in book.asked:
+        said = voters[name].answer(request, book.analysts.deadline_s).said if name in voters else None
+        if isinstance(said, Opinion):
+            answers.append(answer_of(name, said))
+        else:
+            answers.append(ModelAnswer(model=name, failure=said.reason if said else "not asked: not a built-in voter"))
+    return answers

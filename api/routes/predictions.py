@@ -1,0 +1,208 @@
+"""What the models predict and how well they have done, by book and by symbol. See docs/predictions.md."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from itertools import groupby
+from typing import Annotated, Literal
+
+import msgspec
+from fastapi import APIRouter, Depends, FastAPI, Path, Query, Response, WebSocket, WebSocketDisconnect, status
+from pydantic import BaseModel, Field
+
+from quorum.api.predictions.analysis import ActiveSignal, Analysis, analyze, cautions, moment, signals_of
+from quorum.api.predictions.columns import COLUMNS, Timeframe
+from quorum.api.predictions.export import scores_csv
+from quorum.api.predictions.feed import SEND_TIMEOUT_S, Feed
+from quorum.api.predictions.questions import QUESTIONS, RecordedVote
+from quorum.api.predictions.scores import ModelScores, ScoreFilter, score_models
+from quorum.api.predictions.symbols import find_subject
+from quorum.api.security.scopes import needs
+from quorum.api.sources import Sources
+from quorum.api.wire import Json, Served, returns
+from quorum.replay.timeline.timeline import seq_of
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.fields import LATEST_NS, MAX_NAME_CHARS, MAX_NOTE_CHARS
+
+MAX_TEXTS = 20
+SYMBOL = "`BTC`, `BTC/USD` or `BTC/USD@kraken`."
+BOOK = "Id of a book. By default the live book that trades the symbol; on a server without --live, its only run."
+Symbol = Annotated[str, Path(max_length=MAX_NAME_CHARS, description=SYMBOL, examples=["BTC"])]
+SymbolFilter = Annotated[str | None, Query(max_length=MAX_NAME_CHARS, description=SYMBOL)]
+BookId = Annotated[str | None, Query(description=BOOK)]
+Time = Annotated[int | None, Query(ge=0, le=LATEST_NS, description="Nanoseconds since 1970.")]
+
+
+class AnalysisRequest(BaseModel, extra="forbid"):
+    """What to analyze."""
+
+    symbol: str = Field(min_length=1, max_length=MAX_NAME_CHARS, description=SYMBOL, examples=["BTC"])
+    book: str | None = Field(None, max_length=MAX_NAME_CHARS, description=BOOK)
+    at: int | None = Field(None, description="A past moment, in nanoseconds since 1970.")
+    texts: list[Annotated[str, Field(min_length=1, max_length=MAX_NOTE_CHARS)]] = Field(
+        [], max_length=MAX_TEXTS, description="Headlines or posts for the book's built-in voters to read."
+    )
+
+
+class PredictionHistory(msgspec.Struct, kw_only=True):
+    """Votes on one instrument, newest first."""
+
+    book: str
+    kind: Literal["run", "live"]
+    symbol: str
+    votes: list[RecordedVote]
+    next_before: int | None
+    """Value of `before` for the next page; null on the last page."""
+    notes: list[str]
+
+
+class ActiveSignals(msgspec.Struct, kw_only=True):
+    """Signals in force, the most confident first."""
+
+    books: list[str]
+    """The books that were searched."""
+    signals: list[ActiveSignal]
+    notes: list[str]
+
+
+class Csv(Response):
+    """A table to download."""
+
+    media_type = "text/csv"
+
+
+@asynccontextmanager
+async def _feeding(app: FastAPI) -> AsyncIterator[None]:
+    app.state.prediction_feed = Feed()
+    yield
+
+
+async def _filter(timeframe: Timeframe | None = None, start: Time = None, end: Time = None) -> ScoreFilter:
+    if start is not None and end is not None and end <= start:
+        raise QuorumError("`end` must be after `start`")
+    return ScoreFilter(timeframe=timeframe, start=start, end=end)
+
+
+Filter = Annotated[ScoreFilter, Depends(_filter)]
+router = APIRouter(tags=["predictions"], lifespan=_feeding)
+
+
+async def scores_of(sources: Sources, book: str, symbol: str | None, wanted: ScoreFilter) -> ModelScores:
+    """Score a book's models, on one symbol or on all."""
+    source, timeline = sources.find(book), await sources.open(book)
+    if symbol:
+        wanted = msgspec.structs.replace(wanted, symbol=(await find_subject(sources, symbol, book)).instrument)
+    scores = score_models(source.id, source.kind, await COLUMNS.of(timeline), wanted)
+    scores.notes += cautions(source, timeline, sources.problem)
+    return scores
+
+
+@router.get("/api/v1/books/{book}/models", **returns(ModelScores))
+async def models(sources: Served, book: str, wanted: Filter, symbol: SymbolFilter = None) -> Json:
+    """Return accuracy over time, calibration, latency, errors and cost of each model and of the vote."""
+    return Json(await scores_of(sources, book, symbol, wanted))
+
+
+@router.get("/api/v1/books/{book}/models.csv", response_class=Csv)
+async def models_csv(sources: Served, book: str, wanted: Filter, symbol: SymbolFilter = None) -> Csv:
+    """Return the models' totals, and their accuracy per period, as CSV."""
+    table = scores_csv(await scores_of(sources, book, symbol, wanted))
+    return Csv(table, headers={"content-disposition": 'attachment; filename="models.csv"'})
+
+
+@router.get("/api/v1/predictions/accuracy/{symbol:path}", **returns(ModelScores))
+async def prediction_accuracy(sources: Served, symbol: Symbol, wanted: Filter, book: BookId = None) -> Json:
+    """Return the record of each model and of the vote on one symbol."""
+    source, _, instrument = await find_subject(sources, symbol, book)
+    return Json(await scores_of(sources, source.id, instrument, wanted))
+
+
+@router.post("/api/v1/predictions/analyze", dependencies=[needs("replay")], **returns(Analysis))
+async def analyze_symbol(sources: Served, asked: AnalysisRequest) -> Json:
+    """Return the last recorded vote on a symbol with its age and, for `texts`, fresh answers of the built-in voters.
+
+    It calls no hosted model, writes nothing to the log and cannot lead to an order.
+    """
+    subject = await find_subject(sources, asked.symbol, asked.book)
+    return Json(await analyze(subject, sources.problem, asked.at, asked.texts))
+
+
+@router.get("/api/v1/predictions/history/{symbol:path}", **returns(PredictionHistory))
+async def prediction_history(
+    sources: Served,
+    symbol: Symbol,
+    book: BookId = None,
+    before: Annotated[int | None, Query(ge=1, description="Only votes before this journal entry.")] = None,
+    limit: Annotated[int, Query(ge=1, le=1_000)] = 100,
+) -> Json:
+    """Return past votes with each model's answer and how it turned out. A page never splits a journal entry."""
+    source, timeline, instrument = await find_subject(sources, symbol, book)
+    last, notes = timeline.last_seq, cautions(source, timeline, sources.problem)
+    questions = await QUESTIONS.of(timeline)
+    page = PredictionHistory(
+        book=source.id, kind=source.kind, symbol=instrument, votes=[], next_before=None, notes=notes
+    )
+    for _, closings in groupby(questions.closed(instrument, min(last, before - 1) if before else last), seq_of):
+        if len(page.votes) >= limit:
+            page.next_before = page.votes[-1].seq
+            break
+        page.votes += [questions.vote(closing, last) for closing in closings]
+    return Json(page)
+
+
+@router.get("/api/v1/predictions/active-signals", **returns(ActiveSignals))
+async def active_signals(
+    sources: Served,
+    book: Annotated[str | None, Query(description="Id of a book. By default all live books, and no run.")] = None,
+    at: Time = None,
+    min_confidence: Annotated[float, Query(ge=0, le=1)] = 0,
+) -> Json:
+    """Return the votes to BUY or SELL that have not expired or been replaced."""
+    books = [sources.find(book)] if book else [source for source in sources.all() if source.kind == "live"]
+    signals: list[ActiveSignal] = []
+    notes = [] if books else ["No live book is served. Set `book` to see the signals of a run."]
+    for source in books:
+        timeline = await sources.open(source.id)
+        state, now = moment(source, timeline, at)
+        signals += signals_of(source, timeline.book_at(state.seq), state, now)
+        notes += [note for note in cautions(source, timeline, sources.problem) if note not in notes]
+    signals = sorted((each for each in signals if each.confidence >= min_confidence), key=lambda each: -each.confidence)
+    return Json(ActiveSignals(books=[source.id for source in books], signals=signals, notes=notes))
+
+
+@router.websocket("/ws/predictions/{symbol:path}")
+async def prediction_stream(socket: WebSocket, sources: Served, symbol: str, book: str | None = None) -> None:
+    """Send the `Analysis` of a symbol at once and then every 5 s. Disconnect a client that sends, or stops reading."""
+    await socket.accept()
+    with suppress(WebSocketDisconnect, TimeoutError):
+        sending = asyncio.ensure_future(_send_analyses(socket, sources, symbol, book))
+        receiving = asyncio.ensure_future(socket.receive())
+        try:
+            done, _ = await asyncio.wait((sending, receiving), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            sending.cancel()
+            receiving.cancel()
+        detail = sending.result() if sending in done else "this stream accepts no messages; use ping frames"
+        if receiving not in done or receiving.result()["type"] != "websocket.disconnect":
+            async with asyncio.timeout(SEND_TIMEOUT_S):
+                await socket.send_json({"detail": detail})
+                await socket.close(status.WS_1008_POLICY_VIOLATION)
+
+
+async def _send_analyses(socket: WebSocket, sources: Sources, symbol: str, book: str | None) -> str:
+    """Send analyses until there is none to send, and return the reason."""
+    feed: Feed = socket.app.state.prediction_feed
+
+    async def build() -> str:
+        analysis = await analyze(await find_subject(sources, symbol, book), sources.problem)
+        return msgspec.json.encode(analysis).decode()
+
+    try:
+        subject = await find_subject(sources, symbol, book)
+        book, symbol = subject.source.id, subject.instrument
+        del subject  # a stream must not keep a run in memory
+        await feed.serve((book, symbol), build, socket.send_text)
+    except QuorumError as error:
+        return str(error)

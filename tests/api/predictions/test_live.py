@@ -1,0 +1,95 @@
+"""What changes with time: the feed, the cache, and the signals of a live book."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from itertools import count
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.api.predictions.analysis import analyze
+from quorum.api.predictions.cache import Derived
+from quorum.api.predictions.feed import Feed
+from quorum.api.predictions.symbols import find_subject
+from quorum.api.sources import Sources
+from quorum.replay.timeline.reading import read_timeline
+from quorum.replay.timeline.timeline import Timeline
+from quorum.schemas.errors import NotFoundError, QuorumError
+from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.streams.kafka.settings import Kafka
+
+
+def following(run: Path, **timelines: Timeline) -> Sources:
+    sources = Sources([run], Kafka(bootstrap="unused:9092"))
+    sources.follower = cast("Any", SimpleNamespace(timelines=timelines))
+    return sources
+
+
+def test_clients_share_each_message_and_a_stuck_one_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.api.predictions.feed.SEND_TIMEOUT_S", 0)
+
+    async def scenario() -> None:
+        rounds, numbers, received = asyncio.Semaphore(0), count(), asyncio.Queue[str]()
+        feed = Feed(lambda _: rounds.acquire())
+
+        async def build() -> str:
+            return str(next(numbers))
+
+        def join(send: Callable[[str], Awaitable[None]]) -> asyncio.Task[None]:
+            return asyncio.create_task(feed.serve("BTC", build, send))
+
+        stuck, clients = join(lambda _: asyncio.Future()), [join(received.put) for _ in range(50)]
+        for message in "012":
+            assert {await received.get() for _ in clients} == {message}
+            clients.pop(0).cancel()
+            rounds.release()
+        with pytest.raises(TimeoutError):
+            await stuck
+
+    asyncio.run(scenario())
+
+
+def test_the_cache_is_rebuilt_only_for_its_own_events(run: Path) -> None:
+    async def scenario() -> None:
+        whole = read_timeline(run)
+        timeline, cache = Timeline(whole.book), Derived(list, ConsensusReached)
+        first = await cache.of(timeline)
+        timeline.add(whole.of(VerdictGiven))
+        assert await cache.of(timeline) is first
+        timeline.add(whole.of(ConsensusReached))
+        assert await cache.of(timeline) == whole.of(ConsensusReached) != first
+
+    asyncio.run(scenario())
+
+
+def test_a_live_server_neither_falls_back_to_a_run_nor_picks_a_book(run: Path) -> None:
+    timeline = read_timeline(run)
+    assert asyncio.run(find_subject(following(run, a=timeline), "BTC", None)).source.id == "live:a"
+    with pytest.raises(NotFoundError):
+        asyncio.run(find_subject(following(run), "BTC", None))
+    with pytest.raises(QuorumError, match=r"live:a or .* live:b"):
+        asyncio.run(find_subject(following(run, a=timeline, b=timeline), "BTC", None))
+
+
+def test_a_signal_expires_although_the_desk_is_down(run: Path) -> None:
+    timeline = read_timeline(run)
+    timeline.last_seq = next(vote.seq for vote in timeline.of(ConsensusReached) if vote.action == "BUY")
+    subject = asyncio.run(find_subject(following(run, a=timeline), "BTC", None))
+    assert asyncio.run(analyze(subject, "", at=timeline.now)).signal
+    assert not asyncio.run(analyze(subject, "")).signal
+
+
+@pytest.mark.parametrize("kind", ["anthropic", "python", "local"])
+def test_texts_reach_no_model_that_costs_money_or_runs_code(run: Path, kind: Any) -> None:
+    timeline = read_timeline(run)
+    models = timeline.book.models
+    timeline.book = replace(timeline.book, models=models | {"vader": replace(models["vader"], kind=kind)})
+    subject = asyncio.run(find_subject(following(run, a=timeline), "BTC", None))
+    fresh = asyncio.run(analyze(subject, "", texts=["Great news"])).fresh
+    assert [answer.model for answer in fresh if answer.failure.startswith("not asked")] == ["vader"]

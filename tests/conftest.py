@@ -29,6 +29,7 @@ MISSING_DATA = "missing data: "
 UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("ci", UNTIMED, derandomize=True, database=None)
 settings.register_profile("deep", UNTIMED, max_examples=5_000)
+pytest.register_assert_rewrite("tests.replay.timeline.truth")
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make test &`; some tests send SIGINT

@@ -88,8 +88,12 @@ class Projection:
             equity = add(equity, multiply(self._units(instrument), exact(price)))
         return equity
 
-    def state(self, seq: int, now: int) -> BookState:
-        """Advance to a journal entry with no further events before it, and return the state there."""
+    def state(self, seq: int, now: int, clock: int) -> BookState:
+        """Advance to a journal entry with no further events before it, and return the state there.
+
+        `now` is the time of that entry, `clock` that of the last clock tick, which is when votes expire.
+        """
+        self._expire_signals(clock)
         if now > self._midnight:
             self._begin_day(now)
         self.track_peak(seq)
@@ -115,13 +119,17 @@ class Projection:
             model_budget_today_usd=book.budget.per_day_usd,
             max_price_age_ns=int(self._limits.get("max_price_age_s", book.risk.max_price_age_s) * NS_PER_S),
             changed_limits=self._limits,
-            instruments=[self._instrument(each.id, seq, now) for each in book.instruments],
+            instruments=[self._instrument(each.id, seq) for each in book.instruments],
             orders=[replace(each, level=self._level(each.order)) for each in self._orders.values()],
             breakers=list(self._breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
             confirmations=list(self._confirmations.values()),
             flagged=[each for each in self._flagged.values() if each.expires_at >= now],
         )
+
+    def _expire_signals(self, now: int) -> None:
+        oldest = now - self.book.strategy.bias_ttl_min * NS_PER_MIN
+        self._signals = {name: each for name, each in self._signals.items() if each.observed_at > oldest}
 
     def _status(self) -> Status:
         if self._is_retired:
@@ -132,11 +140,10 @@ class Projection:
             return "closing" if self._positions or self._orders else "killed"
         return "paused" if self._halt else "running"
 
-    def _instrument(self, name: str, seq: int, now: int) -> InstrumentState:
+    def _instrument(self, name: str, seq: int) -> InstrumentState:
         price, last = self._market.price(name, seq), self._market.last_event(name, seq, self.book.name)
         held, signal = self._positions.get(name), self._signals.get(name)
         gain = multiply(self._units(name), subtract(exact(price), held.average_price)) if held and price else None
-        lasts_ns = self.book.strategy.bias_ttl_min * NS_PER_MIN
         return InstrumentState(
             instrument=name,
             price=price,
@@ -146,7 +153,7 @@ class Projection:
             unrealised_pnl=None if gain is None else plain(gain),
             position_event=held.id if held else "",
             last_vote=self._votes.get(name),
-            signal=signal if signal and now <= signal.observed_at + lasts_ns else None,
+            signal=signal,
             wanted=self._wanted.get(name),
             refusal=self._refusals.get(name),
         )
@@ -159,15 +166,21 @@ class Projection:
 
     def on_book_changed(self, event: lifecycle.BookChanged) -> None:
         before, equity = self.book, float(self._equity(event.seq))
+        self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
         self.book = book_of(event.settings)
+        self._expire_signals(event.observed_at)
         paid = subtract(self.book.cash, before.cash)
         self._cash, self._marked = add(self._cash, paid), add(self._marked, paid)
         if before.breakers.max_drawdown_pct is None and self.book.breakers.max_drawdown_pct is not None:
             self._peak = equity
         if equity > 0.0:
             self._peak *= (equity + float(paid)) / equity
-        if electorate(before) != electorate(self.book):
-            self._signals.clear()
+        is_same_vote = electorate(before) == electorate(self.book)
+        voted_on = {each.id for each in self.book.instruments if is_same_vote}
+        self._signals = {name: each for name, each in self._signals.items() if name in voted_on}
+        self._questions = {id: each for id, each in self._questions.items() if each.instrument in voted_on}
+        if before.strategy.rule != self.book.strategy.rule:
+            self._wanted.clear()
         kept = [name for name in self._limits if getattr(before.risk, name) == getattr(self.book.risk, name)]
         self._limits = {name: self._limits[name] for name in kept}
 

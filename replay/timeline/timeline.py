@@ -118,7 +118,7 @@ class Timeline:
     def forget_before(self, seq: int) -> None:
         """Free the market data and the bulky events before a journal entry. Later states stay as they are."""
         first = self._project(seq)
-        first.state(seq, self.time_at(seq))
+        first.state(seq, self.time_at(seq), self._clock_at(seq))
         self._checkpoints, self.first_seq = [(seq, first)], seq
         for prices in self.market.values():
             prices.forget_before(seq)
@@ -191,11 +191,13 @@ class Timeline:
     def time_at(self, seq: int) -> int:
         """Return when a journal entry was observed, in ns."""
         times = [each.times.item(row) for each in self.market.values() if (row := each.row_at(seq)) >= 0]
-        if ticks := bisect_right(self._clock_seqs, seq):
-            times.append(self._clock_times[ticks - 1])
         if events := bisect_right(self.events, seq, key=seq_of):
             times.append(self.events[events - 1].observed_at)
-        return max(times, default=0)
+        return max([self._clock_at(seq), *times])
+
+    def _clock_at(self, seq: int) -> int:
+        ticks = bisect_right(self._clock_seqs, seq)
+        return self._clock_times[ticks - 1] if ticks else 0
 
     def seq_at(self, at: int) -> int:
         """Return the last journal entry observed up to a time, or the first entry if there is none."""
@@ -206,7 +208,7 @@ class Timeline:
 
     def state_at(self, seq: int) -> BookState:
         """Return the book's state after a journal entry."""
-        return self._project(seq).state(seq, self.time_at(seq))
+        return self._project(seq).state(seq, self.time_at(seq), self._clock_at(seq))
 
     def book_at(self, seq: int) -> Book:
         """Return the book's settings after a journal entry."""

@@ -1,0 +1,123 @@
+"""The routes that show a finished run: its state at any moment, its events, its chart, and the reasons."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from decimal import Decimal
+from itertools import count
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import httpx2
+import msgspec
+import pytest
+
+from quorum.agents.pipeline import Desk
+from quorum.replay.archive.sources import open_archive
+from quorum.replay.rundir import RunDir
+from quorum.replay.timeline.reading import read_timeline
+from quorum.replay.timeline.state import BookState
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.market import BarClosed
+from quorum.schemas.topics import EVENT_TYPES
+from tests.api.serving import serving
+from tests.replay.timeline.truth import assert_equal
+
+
+def get(client: httpx2.Client, book: str, route: str, **params: Any) -> Any:
+    return client.get(f"/api/v1/books/{book}/{route}", params=params).raise_for_status().json()
+
+
+def journal_of(run: Path) -> Iterator[Event]:
+    """Yield a run's whole journal: its logged entries, with the archive's market data between them."""
+    book, logged = RunDir(run).book(), {each.seq: each for each in RunDir(run).events("journal", *EVENT_TYPES)}
+    rows = ((frame, row) for frame in open_archive(run.parent / "archive", book).frames() for row in range(len(frame)))
+    for seq in count(1):
+        if seq in logged:
+            yield logged[seq]
+        elif found := next(rows, None):
+            yield found[0].event(found[1], book.name, seq)
+        else:
+            return
+
+
+def test_the_state_at_200_random_moments_equals_a_replay(client: httpx2.Client, book: str, run: Path) -> None:
+    journal, desk, busy = list(journal_of(run)), Desk(RunDir(run).book()), 0
+    moments = {entry.seq for entry in Random(1).sample(journal, 200)}
+    for entry in journal:
+        desk.apply(entry)
+        if entry.seq in moments:
+            state = msgspec.convert(get(client, book, "state", seq=entry.seq)["state"], BookState)
+            assert (state.seq, state.at) == (entry.seq, entry.observed_at)
+            assert_equal(state, desk)
+            busy += bool(state.orders)
+    assert busy > 50
+
+
+def test_the_days_profit_counts_from_the_mark_at_midnight(client: httpx2.Client, book: str, run: Path) -> None:
+    marks = {mark.observed_at: mark for mark in RunDir(run).events("portfolio", EquityMarked)}
+    for midnight in [at for at in marks if at % NS_PER_DAY == 0][:-1]:
+        noon = marks[midnight + NS_PER_DAY // 2]
+        state = get(client, book, "state", seq=noon.seq)["state"]
+        assert Decimal(state["pnl_today"]) == noon.equity - marks[midnight].equity
+
+
+def test_a_fill_leads_back_to_the_texts_and_the_bar(client: httpx2.Client, book: str, run: Path) -> None:
+    chain = get(client, book, "why", event=next(RunDir(run).events("journal", OrderFilled)).id)
+    types = [step["event"]["type"] for step in chain["causes"]]
+    flow = "OrderFilled OrderRequested TradeApproved TradeProposed ConsensusReached VerdictGiven VerdictRequested"
+    assert types[:8] == [*flow.split(), "BarClosed"]
+    assert {"TweetPosted", "NewsPublished"} & set(types)
+    assert msgspec.convert(chain["causes"][7]["event"], BarClosed) in journal_of(run)
+    assert (len(chain["prompts"]), chain["missing"]) == (1, [])
+    effects = get(client, book, "why", event=chain["causes"][4]["event"]["id"])["effects"]
+    assert chain["causes"][0]["event"] in [each["event"] for each in effects]
+
+
+def test_paging_forward_lists_every_order_once(client: httpx2.Client, book: str, run: Path) -> None:
+    listed: list[Any] = [{"seq": 0, "type": ""}]
+    while page := get(client, book, "events", group="orders", after=listed[-1]["seq"], limit=7)["entries"]:
+        listed += [each["event"] for each in page]
+    ids = [each["id"] for each in listed if each["type"] == "OrderRequested"]
+    assert ids == [order.id for order in RunDir(run).events("orders", OrderRequested)]
+
+
+def test_the_chart_adds_up_the_bars_and_marks_every_fill(client: httpx2.Client, book: str, run: Path) -> None:
+    chart, journal = get(client, book, "chart", candles=200), list(journal_of(run))
+    candle = {name: column[30] for name, column in chart["candles"].items()}
+    start = candle.pop("time_s") * NS_PER_S
+    bars = [each for each in journal if isinstance(each, BarClosed) and 0 < each.occurred_at - start <= 60 * NS_PER_MIN]
+    high, low, volume = max(b.high for b in bars), min(b.low for b in bars), sum(b.volume for b in bars)
+    assert list(map(candle.get, ("open", "high", "low", "close"))) == [bars[0].open, high, low, bars[-1].close]
+    assert candle["volume"] == pytest.approx(volume)
+    marked = sum(marker["count"] for marker in chart["markers"] if marker["kind"] in ("buy", "sell"))
+    assert marked == sum(isinstance(each, OrderFilled) for each in journal)
+
+
+def test_why_not_names_the_warm_up_and_then_the_position(client: httpx2.Client, book: str, run: Path) -> None:
+    fill = next(RunDir(run).events("journal", OrderFilled))
+    for seq, stages in ((5, ["data", "vote"]), (fill.seq - 1, ["venue"]), (fill.seq, ["position"])):
+        assert [each["stage"] for each in get(client, book, "why-not", seq=seq)["instruments"][fill.key]] == stages
+
+
+def test_without_its_archive_a_run_shows_sampled_prices_and_says_so(run: Path, tmp_path: Path) -> None:
+    moved = shutil.copytree(run, tmp_path / "moved")
+    (moved / "replay.json").write_text('{"archive": "s3://a-strangers/bucket"}')
+    timeline, exact = read_timeline(moved), read_timeline(run)
+    assert "one price per mark" in timeline.caveats[-1]
+    for mark in exact.of(EquityMarked)[::10]:
+        assert timeline.state_at(mark.seq).orders == exact.state_at(mark.seq).orders
+        assert abs(timeline.state_at(mark.seq).equity / mark.equity - 1) < 0.001
+
+
+def test_a_damaged_log_is_refused_without_naming_a_path(run: Path, tmp_path: Path) -> None:
+    orders = shutil.copytree(run, tmp_path / "cut") / "log" / "orders.jsonl"
+    orders.write_bytes(orders.read_bytes()[:-20])
+    with serving(tmp_path) as server:
+        answer = server.client().get("/api/v1/books/run:cut/state")
+    assert (answer.status_code, str(tmp_path) in answer.text) == (400, False)
+    assert "orders.jsonl" in answer.text

@@ -1,0 +1,62 @@
+"""The follower on a real Kafka: a recent window shows the same states as the whole journal."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+from confluent_kafka import Producer
+from msgspec.structs import replace
+
+from quorum.schemas.codec import encode
+from quorum.schemas.topics import TOPIC_OF
+from quorum.streams.desk.progress import processed
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import CONTROL, FILLS, JOURNAL, Position, frame_headers
+from quorum.streams.ops import following
+from quorum.streams.ops.following import Follower
+from tests.integration.test_status import wait_for_leaders
+from tests.patience import PATIENCE_S
+from tests.replay.timeline.test_state import filled
+from tests.simulation.changing import SimulatedRun
+from tests.simulation.test_changing import run_of
+
+YEAR_S = 365 * 86_400
+
+
+def publish(kafka: Kafka, run: SimulatedRun) -> None:
+    """Write a simulated session to the topics, as sequencer and desk did long ago."""
+    wait_for_leaders(kafka)
+    producer, book, read = Producer(kafka.client(enable_idempotence=True)), run.journal[0].book, {CONTROL: 0, FILLS: 0}
+    for entry, answers in zip(run.journal, run.answers, strict=True):
+        if (topic := TOPIC_OF[type(entry)]) in read:
+            producer.produce(kafka.name(topic), encode(replace(entry, seq=0)), partition=0)
+            read[topic] += 1
+        headers = frame_headers(Position({book: entry.seq}, {topic: {"0": n} for topic, n in read.items()}), 1)
+        producer.produce(
+            kafka.name(JOURNAL), encode(entry), partition=partition_of(book), headers=list(headers), timestamp=1
+        )
+        for event in (*answers, processed(f"p{entry.seq}", book, entry.seq, entry.observed_at)):
+            producer.produce(kafka.name(TOPIC_OF[type(event)]), encode(event), key=book, partition=0)
+    assert producer.flush(PATIENCE_S) == 0
+
+
+def test_a_window_has_the_positions_orders_and_halts_from_before_it(
+    kafka: Kafka, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = max(map(run_of, range(4)), key=lambda each: sum(TOPIC_OF[type(e)] == FILLS for e in each.journal))
+    expected = filled(run)
+    publish(kafka, run)
+    busy = [entry.seq for entry in run.journal if expected.state_at(entry.seq).orders]
+    for start in (0, busy[len(busy) // 2], busy[-1]):
+        monkeypatch.setattr(following, "MAX_OFFSETS", len(run.journal) - start)
+        with closing(Follower(kafka, YEAR_S)) as follower:
+            follower.catch_up()
+        [timeline] = follower.timelines.values()
+        assert (timeline.first_seq > start, timeline.last_seq) == (True, expected.last_seq)
+        assert bool(timeline.caveats) == bool(start)
+        for seq in range(timeline.first_seq, timeline.last_seq + 1):
+            shown, true = timeline.state_at(seq), expected.state_at(seq)
+            for field in ("status", "cash", "orders", "breakers", "confirmations", "changed_limits"):
+                assert getattr(shown, field) == getattr(true, field), (seq, field)
+            assert [each.quantity for each in shown.instruments] == [each.quantity for each in true.instruments]

@@ -130,7 +130,7 @@ class Sources:
             self.follower, following = follower, asyncio.create_task(self._follow(follower, thread))
             yield
         finally:
-            if following:
+            if following is not None:
                 following.cancel()
             await loop.run_in_executor(thread, follower.close)
             thread.shutdown()

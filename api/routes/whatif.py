@@ -16,9 +16,9 @@ from typing import Annotated
 import msgspec
 from fastapi import APIRouter, FastAPI, HTTPException, Query, Request
 from pydantic import BaseModel, Field
-from quorum.api.sources import Sources
 
 from quorum.api.security.scopes import needs
+from quorum.api.sources import Sources
 from quorum.api.wire import Json, Served, returns
 from quorum.replay.difference.changes import Change, Changeable, changeable, changed_book
 from quorum.replay.difference.child import replay_in_child

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sys
 import time
-from typing import TYPE_CHECKING, Annotated, Any, NoReturn
+from decimal import Decimal
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NoReturn
 
 import typer
 
@@ -31,7 +32,7 @@ commands = typer.Typer(name="control", no_args_is_help=True, rich_markup_mode=No
 
 def register(app: typer.Typer) -> None:
     """Add the command group."""
-    app.add_typer(commands, help="Pause, resume or kill a book; confirm or decline trades.")
+    app.add_typer(commands, help="Pause, resume or kill a book; request or confirm trades.")
 
 
 @commands.command("pause")
@@ -88,6 +89,62 @@ def kill(
             raise QuorumError("`kill` needs confirmation; without a terminal, add --yes")
         typer.confirm(f"Cancel all orders of {book} and close all its positions at the market?", abort=True, err=True)
     send(event, wait_s)
+
+
+@commands.command("trade")
+def trade(
+    book: Annotated[str, BOOK],
+    instrument: Annotated[str, typer.Argument(metavar="INSTRUMENT", help="SYMBOL@venue, as in the book.")],
+    side: Annotated[Literal["long", "short", "flat"], typer.Argument(metavar="SIDE", help="long, short or flat.")],
+    *,
+    max_quantity: Annotated[
+        float | None, typer.Option(help="Open no more than this; default: the book's size.")
+    ] = None,
+    limit: Annotated[float | None, typer.Option(help="Worst price to enter at; default: the market.")] = None,
+    stop: Annotated[float | None, typer.Option(help="Stop price; required unless the book sets stop_atr.")] = None,
+    target: Annotated[float | None, typer.Option(help="Price at which to take the profit.")] = None,
+    reason: Annotated[str, REASON] = "",
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 10.0,
+) -> None:
+    """Open, reverse or close a position by hand.
+
+    The book needs `risk.manual_trades: true`, and all its limits apply. The strategy leaves the position alone, and
+    trades again on its next signal after the position is closed. Exit codes: those of `pause`; 0 means approved or
+    waiting for confirmation, not filled. See docs/manual-trades.md.
+
+    Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
+    """
+    from quorum.schemas.events.control import TradeRequested
+
+    request = TradeRequested(
+        **envelope(book, "trade", operator),
+        instrument=instrument,
+        target=side,
+        max_quantity=None if max_quantity is None else Decimal(repr(max_quantity)),
+        limit_price=limit,
+        stop_price=stop,
+        target_price=target,
+        reason=reason,
+    )
+    send(request, wait_s)
+
+
+@commands.command("withdraw")
+def withdraw(
+    book: Annotated[str, BOOK],
+    request: Annotated[str, typer.Argument(metavar="REQUEST", help="The ID that `trade` printed.")],
+    reason: Annotated[str, REASON] = "",
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 10.0,
+) -> None:
+    """Take back a manual trade that is unconfirmed or unfilled.
+
+    What has filled stays open, with its stop and target; `trade ... flat` closes it.
+    """
+    from quorum.schemas.events.control import TradeWithdrawn
+
+    send(TradeWithdrawn(**envelope(book, "withdraw", operator), request=request, reason=reason), wait_s)
 
 
 @commands.command("confirm")
@@ -206,4 +263,7 @@ def described(asked: ConfirmationRequested, now: int) -> str:
     """Return one line that describes a waiting trade and when it lapses."""
     left_s = max(0, asked.expires_at - now) // 1_000_000_000
     trade = f"{asked.side} {asked.quantity:f} {asked.instrument}"
+    if asked.request:
+        closes = f", closes {asked.closes:f}" if asked.closes else ""
+        trade += f" (request {asked.request} to be {asked.target}{closes})"
     return f"{asked.id}  {trade}, notional {asked.notional:,f}, lapses in {left_s} s"

@@ -23,6 +23,7 @@ from quorum.schemas.events.control import (
     TextRejected,
     TradeConfirmed,
     TradeDeclined,
+    TradeRequested,
 )
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lifecycle import BookChangeRefused
@@ -81,10 +82,16 @@ def wait_for_effect(kafka: Kafka, event: Command, seq: int, until: float) -> Out
             if outcome.is_processed and isinstance(event, KillSwitchPulled):
                 outcome = msgspec.structs.replace(outcome, left=_remaining(kafka, view))
             if (outcome.is_processed and not outcome.left) or time.monotonic() >= until:
-                return msgspec.structs.replace(
-                    outcome, refused=_desk_refusal(kafka, event, seq) if outcome.is_processed else ""
-                )
+                return _answered(kafka, event, outcome) if outcome.is_processed else outcome
             watcher.follow(POLL_S)
+
+
+def _answered(kafka: Kafka, event: Command, outcome: Outcome) -> Outcome:
+    """Add the desk's answer to the outcome of a command that it has processed."""
+    refused = _desk_refusal(kafka, event, outcome.seq)
+    if refused or not isinstance(event, TradeRequested | TradeConfirmed):
+        return msgspec.structs.replace(outcome, refused=refused)
+    return outcome.with_decisions(event, _emitted(kafka, TOPIC_OF[TradeRejected], event.key, outcome.seq))
 
 
 def _desk_refusal(kafka: Kafka, event: Command, seq: int) -> str:
@@ -92,23 +99,24 @@ def _desk_refusal(kafka: Kafka, event: Command, seq: int) -> str:
     for alert in _answers(kafka, AlertRaised, event, seq):
         if alert.refuses or isinstance(event, TextAccepted | TextRejected):  # these alert only if they come too late
             return alert.text
-    if isinstance(event, TradeConfirmed | TradeDeclined):
-        rejected = next(_answers(kafka, TradeRejected, event, seq), None)
-        if isinstance(event, TradeConfirmed):
-            return "" if rejected is None else f"risk no longer allows the trade: {rejected.reason}"
-        if rejected is None:
-            return f"confirmation {event.confirmation} is not open: it was answered, has lapsed, or is unknown"
+    if isinstance(event, TradeDeclined) and not any(_answers(kafka, TradeRejected, event, seq)):
+        return f"confirmation {event.confirmation} is not open: it was answered, has lapsed, or is unknown"
     return next((answer.reason for answer in _answers(kafka, BookChangeRefused, event, seq)), "")
 
 
 def _answers(kafka: Kafka, kind: type[E], event: Command, seq: int) -> Iterator[E]:
     """Yield the events of a type that a command has caused. `seq` is its journal entry."""
-    topic = TOPIC_OF[kind]
-    blocks = newest_first(kafka, topic, 0 if topic == ALERTS else partition_of(event.key))
+    emitted = _emitted(kafka, TOPIC_OF[kind], event.key, seq)
+    return (each for each in emitted if isinstance(each, kind) and each.cause == event.id)
+
+
+def _emitted(kafka: Kafka, topic: str, book: str, seq: int) -> Iterator[Event]:
+    """Yield the events on a topic that followed from a book's journal entry `seq`."""
+    blocks = newest_first(kafka, topic, 0 if topic == ALERTS else partition_of(book))
     for block in islice(blocks, MAX_ANSWER_BLOCKS):
         events = (read_own(message.value(), Event) for message in block)
-        own = [each for each in events if each is not None and each.book == event.key]
-        yield from (each for each in own if isinstance(each, kind) and (each.cause, each.seq) == (event.id, seq))
+        own = [each for each in events if each is not None and each.book == book]
+        yield from (each for each in own if each.seq == seq)
         if any(0 < each.seq < seq for each in own):
             return
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Literal
 
 import msgspec
 
-from quorum.schemas.events.control import Command, KillSwitchPulled
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import Command, KillSwitchPulled, TradeRequested, TradeWithdrawn
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
 
@@ -23,6 +26,23 @@ class Outcome(msgspec.Struct, frozen=True):
     """Why the desk processes no entries; empty if it does."""
     left: tuple[str, ...] = ()
     """Positions and orders that the kill switch has not yet closed or canceled."""
+    decided: str = ""
+    """What risk has approved of a trade, or that it awaits confirmation."""
+
+    def with_decisions(self, event: Command, decisions: Iterable[Event]) -> Outcome:
+        """Add risk's decisions on a request or a confirmation. A rejection beside an approval is of another trade."""
+        granted, refused = dict[str, str](), ""
+        for each in decisions:
+            if isinstance(each, TradeApproved):
+                purpose = "close" if each.reduce_only else "open"
+                cuts = "".join(f", cut by {clamp.limit}" for clamp in each.clamps)
+                granted[each.id] = f"risk approved an order to {each.side} {each.quantity:f} to {purpose}{cuts}"
+            elif isinstance(each, ConfirmationRequested):
+                granted[each.id] = f"nothing is traded until a person confirms {each.id}"
+            elif isinstance(each, TradeRejected):
+                verdict = "does not allow" if isinstance(event, TradeRequested) else "no longer allows"
+                refused = f"risk {verdict} the trade: {each.reason}{f' ({each.limit})' if each.limit else ''}"
+        return msgspec.structs.replace(self, decided="; ".join(granted.values()), refused="" if granted else refused)
 
     @property
     def is_processed(self) -> bool:
@@ -59,5 +79,12 @@ class Outcome(msgspec.Struct, frozen=True):
                     "`quorum status`, and close what remains at the venue"
                 )
             case "done":
-                is_kill = isinstance(event, KillSwitchPulled)
-                return f"{entry}, and {'all orders and positions are closed' if is_kill else 'in effect'}"
+                return f"{entry}, and {self._effect(event)}"
+
+    def _effect(self, event: Command) -> str:
+        if isinstance(event, KillSwitchPulled):
+            return "all orders and positions are closed"
+        if isinstance(event, TradeWithdrawn):
+            return "in effect; an entry may still fill until the venue has canceled it"
+        effect = self.decided or "in effect"
+        return f"{effect} (request {event.id})" if isinstance(event, TradeRequested) else effect

@@ -18,6 +18,7 @@ from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.runtime import REPLAY
+from quorum.streams.ops.outcome import Outcome
 from tests.agents.answers import canceled, filled
 from tests.agents.builders import BTC, ETH, at, backlog, bar, confirm, decline, kill, make_input, pause, rules
 from tests.agents.scene import Scene, all_of, cancels, kinds, only
@@ -208,3 +209,13 @@ def test_a_snapshot_from_before_manual_trades_is_restored() -> None:
     del saved.agents["manual"]
     desk.restore(msgspec.msgpack.encode(saved))
     assert desk.snapshot() == expected
+
+
+def test_the_operator_reads_what_risk_decided() -> None:
+    scene = risk_scene(manual_trades=True, max_position_pct=5.0)
+    for command, expected in (
+        (request(1, "flat"), "refused: risk does not allow the trade: already flat"),
+        (request(1, "short", needs_confirmation=True), "nothing is traded until a person confirms"),
+        (request(1, "long"), "buy 50 to open, cut by max_position_pct (request "),  # also rejects the waiting one
+    ):
+        assert expected in Outcome(seq=1, taken_seq=1).with_decisions(command, scene.send(command)).sentence(command, 0)

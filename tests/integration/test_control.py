@@ -20,9 +20,10 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL, unpack
-from tests.agents.builders import BTC
+from tests.agents.builders import BTC, bar, make_book
 from tests.cli.commands import CommandResult, quorum
 from tests.integration.test_status import BOOK, PARTITION, deciding, patiently, sequencing, wait_for_leaders
+from tests.patience import wait_for
 from tests.schemas.samples import full
 
 E = TypeVar("E", bound=Event)
@@ -77,6 +78,22 @@ def test_a_command_reports_its_own_journal_entry(kafka: Kafka) -> None:
     assert (event.book, event.operator, event.reason) == ("btc", "ann", "lunch")
     assert isinstance(entry(kafka, reported_seq(killed)), KillSwitchPulled)
     assert reported_seq(killed) > reported_seq(paused)
+
+
+def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+    # However slow the machine is, nothing counts as old.
+    monkeypatch.setattr("quorum.streams.journal.sequencer.BEHIND_NS", 3600 * NS_PER_S)
+    monkeypatch.setattr("quorum.agents.risk.manual.MAX_AGE_S", 3600)
+    book = make_book(name="btc", risk={"manual_trades": True, "max_price_age_s": 3600})
+    with sequencing(kafka, book), deciding(kafka, book):
+        publisher, now = Publisher(kafka), time.time_ns()
+        publisher.send(msgspec.structs.replace(bar(1, 100.0), occurred_at=now, observed_at=now))
+        publisher.confirm()
+        wait_for(lambda: "already flat" in patiently("control", "trade", "btc", BTC, "flat").err)
+        opened = patiently("control", "trade", "btc", BTC, "long", "--stop", "90", "--max-quantity", "0.1")
+        assert "risk approved an order to buy 0.1 to open" in opened.out
+        request = opened.out.split()[-1].removesuffix(")")
+        assert [patiently("control", "withdraw", "btc", request).code for _ in range(2)] == [0, 2]
 
 
 def hold(kafka: Kafka, seq: int, quantity: str) -> None:

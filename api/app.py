@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 from fastapi import FastAPI
 
+from quorum.api import web
 from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
 from quorum.api.reference import openapi
@@ -27,6 +28,7 @@ ROUTERS = (
     commands.router,
     stream.router,
     whatif.router,
+    web.router,
 )
 """Each router has its own prefix, such as /api/v1, and may have its own lifespan."""
 

@@ -1,0 +1,53 @@
+// Calls the JSON API. A failure is an ApiError with a sentence for the reader.
+
+import { query } from "./route.js";
+
+const MAX_CACHED = 40;
+const TIMEOUT_MS = 300_000;
+const cache = new Map();
+
+export class ApiError extends Error {
+  /** `status` is the HTTP status, or 0 if no answer came. */
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+    this.isDisconnected = [0, 401, 502, 504].includes(status);
+  }
+}
+
+export const isLive = (book) => book.startsWith("live:");
+export const bookName = (book) => book.slice(book.indexOf(":") + 1);
+export const bookPath = (book, what) => `/books/${encodeURIComponent(book)}/${what}`;
+export const apiUrl = (path, parameters = {}) => `/api/v1${path}${query(parameters)}`;
+
+async function request(url, options) {
+  const fail = () => Promise.reject(new ApiError("The server does not answer", 0));
+  const response = await fetch(url, options).catch(fail);
+  const body = response.headers.get("content-type")?.includes("json") ? await response.json().catch(fail) : null;
+  if (!response.ok) throw new ApiError(body?.detail ?? `The server answered ${response.status}`, response.status);
+  return body;
+}
+
+export function get(path, parameters, timeoutMs = TIMEOUT_MS) {
+  return request(apiUrl(path, parameters), { signal: AbortSignal.timeout(timeoutMs) });
+}
+
+/** Like `get`, but return the very same object as before while it is younger than `maxAgeMs`. */
+export async function recent(path, parameters, maxAgeMs = 60_000) {
+  const key = apiUrl(path, parameters);
+  if (Date.now() - cache.get(key)?.at < maxAgeMs) return cache.get(key).value;
+  const value = await get(path, parameters);
+  cache.delete(key);
+  cache.set(key, { at: Date.now(), value });
+  if (cache.size > MAX_CACHED) cache.delete(cache.keys().next().value);
+  return value;
+}
+
+/** Send a request that changes something. The login page has stored the proof that it needs besides the cookie. */
+export function post(url, body, headers) {
+  return request(url, {
+    method: "POST",
+    headers: { "Content-Type": "application/json", "X-Quorum-Proof": localStorage.getItem("quorum-proof"), ...headers },
+    body: JSON.stringify(body),
+  }).finally(() => cache.clear());
+}

@@ -1,0 +1,48 @@
+// Formats numbers and times as the report does. Times arrive in nanoseconds and are shown in UTC.
+
+export const NS_PER_S = 1e9;
+const MISSING = "–";
+const THIN = "\u202f";
+
+/** Return a formatter. It takes decimal strings as they are, so money never passes through a float. */
+function formatter(minimumFractionDigits, maximumFractionDigits, { signDisplay = "negative", unit = "" } = {}) {
+  const format = new Intl.NumberFormat("en-US", { minimumFractionDigits, maximumFractionDigits, signDisplay });
+  return (value) => (value == null ? MISSING : format.format(value).replace("-", "−") + unit);
+}
+
+export const count = formatter(0, 0);
+export const exact = formatter(0, 12);
+export const fixed = formatter(2, 2);
+export const signed = formatter(2, 2, { signDisplay: "exceptZero" });
+export const percent = formatter(2, 2, { unit: `${THIN}%` });
+const shortPercent = formatter(1, 1, { unit: `${THIN}%` });
+export const signedPercent = formatter(2, 2, { signDisplay: "exceptZero", unit: `${THIN}%` });
+export const share = (value) => shortPercent(value == null ? null : 100 * value);
+
+const [small, tiny] = [formatter(2, 5), formatter(2, 10)];
+
+export function price(value) {
+  if (Math.abs(value) >= 1000) return fixed(value);
+  return Math.abs(value) >= 0.1 ? small(value) : tiny(value);
+}
+
+export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
+export function time(ns) {
+  return ns ? new Date(Math.round(ns / 1e6)).toISOString().slice(0, 19).replace("T", " ") : MISSING;
+}
+
+/** Return a duration in its two largest units, such as "3 d 8 h". */
+export function duration(seconds) {
+  if (seconds == null) return MISSING;
+  const whole = Math.max(0, Math.round(seconds));
+  const parts = [[whole / 86400, "d"], [(whole / 3600) % 24, "h"], [(whole / 60) % 60, "min"], [whole % 60, "s"]];
+  const shown = parts.slice(parts.findIndex(([size]) => size >= 1)).slice(0, 2);
+  return shown.flatMap(([size, unit], i) => (i && size < 1 ? [] : Math.floor(size) + THIN + unit)).join(" ");
+}
+
+/** Turn `OrderFilled` or `flash_move` into "Order filled" or "Flash move". */
+export function words(name) {
+  const lower = name.replace(/(?<=[a-z])(?=[A-Z])|_/g, " ").toLowerCase();
+  return lower.charAt(0).toUpperCase() + lower.slice(1);
+}

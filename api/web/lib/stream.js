@@ -1,0 +1,33 @@
+// Tells a tab when a live book has changed. Browsers allow six connections to a server, so all tabs share one stream:
+// the tab that holds a lock reads it and passes each message on. When it closes, the next one gets the lock.
+
+import { apiUrl } from "./api.js";
+
+const NAME = "quorum-stream";
+const RETRY_MS = 2000;
+
+/** Call `listener` with the ids of the books that changed. Plain HTTP to another machine has no locks, and no stream. */
+export function onChange(listener) {
+  const tabs = new BroadcastChannel(NAME);
+  let revisions = new Map();
+
+  function receive({ data }) {
+    const before = revisions;
+    revisions = new Map(JSON.parse(data).books.map(({ id, revision }) => [id, revision]));
+    const changed = [...revisions.keys()].filter((id) => revisions.get(id) !== before.get(id));
+    if (changed.length) listener(changed);
+  }
+
+  function connect() {
+    const stream = new EventSource(apiUrl("/stream"));
+    stream.onmessage = (message) => {
+      tabs.postMessage(message.data);
+      receive(message);
+    };
+    // The browser reconnects by itself after a network error, but not after an HTTP error.
+    stream.onerror = () => stream.readyState === EventSource.CLOSED && setTimeout(connect, RETRY_MS);
+  }
+
+  tabs.onmessage = receive;
+  navigator.locks?.request(NAME, () => new Promise(connect));
+}

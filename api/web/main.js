@@ -1,0 +1,114 @@
+// Runs the UI. A page is an async function from the URL's parameters to elements. It is called again whenever the URL
+// or a live book changes, and `patch` applies the difference.
+
+import { ApiError, isLive } from "./lib/api.js";
+import { h, patch } from "./lib/dom.js";
+import { adjust, current, startRouting } from "./lib/route.js";
+import { onChange } from "./lib/stream.js";
+import { bookPage } from "./pages/book.js";
+import { booksPage } from "./pages/books.js";
+import { comparePage } from "./pages/compare.js";
+import { inboxPage } from "./pages/inbox.js";
+import { modelsPage } from "./pages/models.js";
+import { whatIfPage } from "./pages/what-if.js";
+import { showWhy } from "./pages/why.js";
+import { alarm, heading } from "./parts/basics.js";
+import { checkServer, server, showFrame, showLost } from "./parts/frame.js";
+
+const PAGES = new Map(Object.entries({
+  books: booksPage, book: bookPage, models: modelsPage, compare: comparePage, "what-if": whatIfPage, inbox: inboxPage,
+}));
+const CHECK_EVERY_MS = 3000;
+const MIN_PAUSE_MS = 100;
+
+const main = document.querySelector("main");
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const placeOf = (route) => `${route.page} ${route.book}`;
+let shown = null;
+let renderer = null;
+
+/** Return a function that runs `work`. Calls during a run lead to one more run, so a slow server gets no backlog. */
+function coalesced(work) {
+  let running = null;
+  let isWanted = false;
+  async function run() {
+    try {
+      while (isWanted) {
+        isWanted = false;
+        await work();
+      }
+    } finally {
+      running = null;
+    }
+  }
+  return () => {
+    isWanted = true;
+    return (running ??= run());
+  };
+}
+
+/** Return the book that a page shows if its URL names none. */
+function defaultBook(page) {
+  const [live, run] = [server.live[0]?.id, server.runs[0]?.id];
+  if (page === "book" || page === "models") return live ?? run;
+  return page === "compare" || page === "what-if" || (page === "inbox" && !live) ? run : null;
+}
+
+async function contentOf(route) {
+  try {
+    if (!PAGES.has(route.page)) throw new ApiError("There is no such page", 404);
+    return await PAGES.get(route.page)(route);
+  } catch (error) {
+    if (!(error instanceof ApiError)) reportError(error);
+    if (error.isDisconnected) showLost(error);
+    if (error.isDisconnected && shown && placeOf(shown) === placeOf(route)) return null;
+    return [heading("This cannot be shown", h("a", { href: "#/books" }, "See all books")), alarm(error.message)];
+  }
+}
+
+async function draw() {
+  const [route, startedBy] = [current(), renderer];
+  const [content] = await Promise.all([contentOf(route), showWhy(route)]);
+  if (startedBy !== renderer) return;
+  if (content) patch(main, h("div.stack", { key: route.page }, content));
+  if (shown && shown.page !== route.page) {
+    scrollTo(0, 0);
+    main.querySelector("h1").focus({ preventScroll: true });
+  }
+  shown = route;
+  main.ariaBusy = route !== current();
+  showFrame();
+}
+
+/** Bring the page up to date. Another page or book starts at once: a slow comparison must not delay a kill. */
+function render() {
+  const book = !current().book && defaultBook(current().page);
+  if (book) return adjust({ book });
+  const place = placeOf(current());
+  if (renderer?.place !== place) renderer = { place, run: coalesced(draw) };
+  main.ariaBusy = shown !== current();
+  return renderer.run();
+}
+
+/** Render a change of a live book, then pause. The pause grows with the server's load. */
+const follow = coalesced(async () => {
+  if (document.hidden) return;
+  const began = performance.now();
+  await Promise.race([render(), sleep(CHECK_EVERY_MS)]);
+  await sleep(Math.min(CHECK_EVERY_MS, MIN_PAUSE_MS + 2 * (performance.now() - began)));
+});
+
+/** Notice a lost server, and a book that has gone silent: neither sends a message. */
+const check = coalesced(async () => {
+  const wasLost = server.isLost;
+  await checkServer();
+  const { book } = current();
+  if (!server.isLost && (wasLost || !book || isLive(book))) follow();
+});
+
+await checkServer();
+while (!server.me) await sleep(CHECK_EVERY_MS).then(checkServer);
+startRouting(render);
+onChange((books) => (!current().book || books.includes(current().book)) && follow());
+setInterval(check, CHECK_EVERY_MS);
+document.addEventListener("visibilitychange", check);

@@ -1,0 +1,68 @@
+// The slider over a book's journal, and the buttons and keys that move it.
+
+import { bookPath, get } from "../lib/api.js";
+import { announce, h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { adjust, current } from "../lib/route.js";
+import { button } from "../parts/basics.js";
+import { showLost } from "../parts/frame.js";
+
+const KEYS = {
+  j: () => step("previous_decision"),
+  k: () => step("next_decision"),
+  l: () => adjust({ seq: null }),
+};
+let stepping = Promise.resolve();
+
+export function slider(moment, isPast) {
+  const { state, health, first_seq, last_seq } = moment;
+  const at = format.time(state.at);
+  const ago = format.duration(((health?.now ?? moment.last_at) - state.at) / format.NS_PER_S);
+  const place = `entry ${format.count(state.seq)} of ${format.count(last_seq)}`;
+  const keyed = (key, label, text) =>
+    button([text, h("kbd", key.toUpperCase())], KEYS[key], { "aria-label": label, "aria-keyshortcuts": key });
+  const end = health ? "Now" : "End";
+  return h("section.slider", { "aria-label": "Moment", ".moment": moment },
+    h("div.when",
+      h("p", h("b.tense", isPast ? "Past" : health ? "Latest" : "End"), h("time", at)),
+      h("p.caption", isPast ? `${ago} ${health ? "ago" : "before the end"}` : health ? "following the book" : "of the run"),
+    ),
+    h("div.track",
+      h("input", {
+        type: "range", min: first_seq, max: last_seq,
+        "aria-label": "Position in the log", "aria-valuetext": isPast ? `${at}, ${place}` : "newest entry",
+        ".value": current().seq ?? last_seq, // the thumb may have moved on since this state was requested
+        oninput: ({ target }) => adjust({ seq: target.value === target.max ? null : target.value }),
+      }),
+      h("p.caption", place),
+    ),
+    h("div.controls",
+      keyed("j", "Previous decision", "‹ Decision"),
+      keyed("k", "Next decision", "Decision ›"),
+      keyed("l", end, end),
+    ),
+  );
+}
+
+/** Show the last journal entry by a time, in seconds. */
+export function moveTo(seconds) {
+  const { book } = current();
+  get(bookPath(book, "state"), { at: BigInt(seconds) * BigInt(format.NS_PER_S) })
+    .then(({ state }) => current().book === book && adjust({ seq: state.seq }), showLost);
+}
+
+/** Move to a neighbouring decision. Each step waits for the one before it, so three quick presses go three far. */
+function step(direction) {
+  stepping = stepping.then(async () => {
+    const seq = document.querySelector(".slider")?.moment[direction];
+    if (seq == null) return announce("There is no further decision.");
+    await adjust({ seq });
+    announce([...document.querySelectorAll(".event[aria-current] > span")].map((each) => `${each.textContent}. `));
+  });
+}
+
+addEventListener("keydown", (event) => {
+  const isElsewhere = current().page !== "book" || event.target.closest("dialog, select");
+  const isAhead = event.repeat && document.querySelector("main").ariaBusy === "true";
+  if (!(isElsewhere || isAhead || event.ctrlKey || event.metaKey || event.altKey)) KEYS[event.key.toLowerCase()]?.();
+});

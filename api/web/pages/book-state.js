@@ -1,0 +1,85 @@
+// The state of a book at one moment: positions and orders, what was pending, the votes, and why it did not trade.
+
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { badge, caption, card, empty, facts, gain, name, side, table, time } from "../parts/basics.js";
+import { whyLink } from "../parts/events.js";
+import { vote } from "../parts/evidence.js";
+
+const BLOCKING = new Set(["halt", "breaker", "data", "risk", "venue"]);
+const MAX_PENDING = 8;
+
+export function positionsCard({ instruments, orders, cash, changed_limits }) {
+  const changed = Object.entries(changed_limits).map(([limit, value]) => `${limit} ${value}`).join(", ");
+  return card(["Positions and orders", caption("Cash ", format.fixed(cash))],
+    instruments.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument))),
+    changed && caption("Limits changed by operators: ", changed),
+  );
+}
+
+function position(held, orders) {
+  const isOpen = Number(held.quantity) !== 0;
+  const size = whyLink(held.position_event, format.exact(held.quantity.replace("-", "")));
+  return h("div.group", { key: held.instrument },
+    h("div.bar",
+      h("h3", name(held.instrument)),
+      h("span", isOpen ? [side(held.quantity > 0 ? "long" : "short"), " ", size] : side("flat")),
+    ),
+    facts({
+      "Last price": format.price(held.price),
+      "Entry price": isOpen && format.price(held.average_price),
+      "Unrealized PnL": isOpen && gain(held.unrealised_pnl),
+    }),
+    orders.length > 0 && table(`Working orders in ${held.instrument}`, orders, {
+      "Working order": ({ order, is_accepted, is_canceling }) =>
+        [whyLink(order, format.words(order.role)), " ", is_canceling ? badge("canceling") : !is_accepted && badge("sent")],
+      Side: ({ order }) => side(order.side),
+      Quantity: ({ order, filled }) => [format.exact(order.quantity), filled > 0 && caption(format.exact(filled), " filled")],
+      Price: ({ order, level }) => (order.order_type === "market" ? "market" : format.price(level)),
+    }),
+  );
+}
+
+export function pendingCard({ confirmations, questions, flagged }) {
+  const item = (event, label, text, until) =>
+    h("li", { key: event.id ?? event }, whyLink(event, label), " ", text, caption("until ", time(until)));
+  const items = [
+    ...confirmations.map((each) =>
+      item(each, "Trade", `to ${each.side} ${each.quantity} ${each.instrument} waits for a person`, each.expires_at)),
+    ...questions.map((each) =>
+      item(each.request, "Question", `on ${each.instrument} waits for ${each.waiting_for.join(", ")}`, each.deadline_at)),
+    ...flagged.map((each) => item(each, "Text", ["from ", name(each.source), " is withheld"], each.expires_at)),
+  ];
+  return card("Pending",
+    items.length ? h("ul.group", items.slice(0, MAX_PENDING)) : empty("No question, trade or text is waiting."),
+    items.length > MAX_PENDING && caption(`and ${items.length - MAX_PENDING} more`),
+  );
+}
+
+export function whyNotCard({ instruments }) {
+  const all = Object.entries(instruments);
+  const obstacle = ({ stage, sentence, event, setting }) =>
+    h("li", badge(stage, BLOCKING.has(stage) && "bad"), " ", sentence, " ",
+      setting && [h("code.soft", setting), " "],
+      event && whyLink(event, "Why?"),
+    );
+  return card("Why no new trade", all.map(([instrument, obstacles]) =>
+    [all.length > 1 && h("h3", name(instrument)), h("ul.group", obstacles.map(obstacle))]));
+}
+
+export function votesCard({ instruments }) {
+  const voted = instruments.filter((each) => each.last_vote || each.wanted);
+  return voted.length > 0 && card("Votes", voted.map(({ instrument, last_vote: last, signal, wanted }) =>
+    h("div.group", { key: instrument },
+      instruments.length > 1 && h("h3", name(instrument)),
+      last && h("div.bar", whyLink(last, result(last)), caption(time(last.observed_at))),
+      last?.votes && h("div", last.votes.map(vote)),
+      signal && signal.id !== last.id && caption("Still in force: ", whyLink(signal, result(signal))),
+      wanted && h("p", whyLink(wanted, `The rule wants ${format.signed(wanted.position)}`), ": ", wanted.reason),
+    )));
+}
+
+function result(end) {
+  if (end.type === "ConsensusReached") return `${end.agree} of ${end.of} say ${end.action}`;
+  return `No signal: ${end.reason?.replace("_", " ") ?? `screened by ${end.model}`}`;
+}

@@ -1,0 +1,86 @@
+// What waits for a person, then alerts, gaps in the data and refused records.
+
+import { bookName, isLive, recent } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { adjust } from "../lib/route.js";
+import { badge, button, caption, card, empty, folded, heading, name, side, time } from "../parts/basics.js";
+import { commandButton } from "../parts/command.js";
+import { whyLink } from "../parts/events.js";
+import { evidence } from "../parts/evidence.js";
+import { server } from "../parts/frame.js";
+import { bookChoices, bookPicker, healthAlarm } from "../parts/glance.js";
+
+const LISTED = 10;
+const MAX_AGE_MS = 1000;
+const SEVERITY_TONES = { info: "info", warning: "warn" };
+
+export async function inboxPage({ book, all }) {
+  const inbox = await recent("/inbox", { book }, MAX_AGE_MS);
+  const isRun = Boolean(book) && !isLive(book);
+  const choices = [...(server.live.length ? [["", "All live books"]] : []), ...bookChoices([...server.live, ...server.runs])];
+  const list = (title, items, show, none) =>
+    card([title, items.length > 0 && badge(items.length)],
+      items.length ? h("ul.items", (all ? items : items.slice(0, LISTED)).map(show)) : empty(none),
+      !all && items.length > LISTED && h("p", button(`Show all ${items.length}`, () => adjust({ all: 1 }))),
+    );
+  const waiting = `Waiting: ${format.plural(inbox.trades.length, "trade")} and ${format.plural(inbox.texts.length, "text")}`;
+  return [
+    heading("Inbox", isRun ? "As at the end of the run. A finished run takes no commands." : waiting, bookPicker("Book", choices)),
+    h("div.columns",
+      h("div.stack",
+        list("Trades to confirm", inbox.trades, trade, "No trade is waiting."),
+        list("Texts to review", inbox.texts, text, "No text is waiting."),
+        list("Latest alerts", inbox.alerts, alertItem, "No alerts."),
+      ),
+      h("div.stack",
+        list("Data coverage", inbox.coverage, coverage, "The market data is not at hand."),
+        !isRun && list("Dead letters", inbox.dead_letters, deadLetter, "No record was refused."),
+      ),
+    ),
+  ];
+}
+
+function decision({ book, event }, commands, target, subject) {
+  return h("li.decision", { key: `${book} ${event.id}` },
+    h("div.group", subject(), caption(name(bookName(book)), " · expires ", time(event.expires_at), " · ", whyLink(event, "Why?", book))),
+    isLive(book) && h("div.controls", commands.map((command) => commandButton(command, book, target, subject))),
+  );
+}
+
+function trade(item) {
+  const { event, subject } = item;
+  const live = server.live.find(({ id }) => id === item.book);
+  return decision(item, ["decline", "confirm"], event.id, () => [
+    h("p.trade", side(event.side), ` ${format.exact(event.quantity)} `, name(event.instrument),
+      ` for about ${format.fixed(event.notional)} `, live?.state.currency),
+    subject && h("blockquote", subject.sentence), // a quote, because a program may have written the reason
+    live && healthAlarm(live.health),
+  ]);
+}
+
+function text(item) {
+  const subject = () => [h("p", item.sentence), evidence((item.subject ?? item).event)];
+  return decision(item, ["reject", "accept"], item.event.cause, subject);
+}
+
+function alertItem({ book, event, sentence }) {
+  return h("li", { key: event.id },
+    h("p", badge(event.severity ?? "failure", SEVERITY_TONES[event.severity] ?? "bad"), " ", sentence),
+    caption(time(event.observed_at), book && [" · ", name(bookName(book)), event.seq > 0 && [" · ", whyLink(event, "Why?", book)]]),
+  );
+}
+
+function coverage({ book, instrument, events, start, covered_pct, gaps, longest_gaps }) {
+  const gap = (each) => caption(format.duration((each.end - each.start) / format.NS_PER_S), " from ", time(each.start));
+  return h("li.group", { key: `${book} ${instrument}` },
+    h("div.bar", h("h3", name(instrument)), format.percent(Math.floor(covered_pct * 100) / 100)),
+    h("progress", { max: 100, value: covered_pct, "aria-label": "Time with data" }),
+    caption(name(bookName(book)), ` · ${format.plural(events, "price")} since `, time(start)),
+    gaps > 0 && folded(`${format.plural(gaps, "gap")}, including closed markets`, longest_gaps.map(gap)),
+  );
+}
+
+function deadLetter({ at, position, reason, excerpt }) {
+  return h("li", { key: position }, h("p", reason), caption(time(at), " · ", position), folded("Record", h("pre", excerpt)));
+}

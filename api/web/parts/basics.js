@@ -1,0 +1,90 @@
+// The small pieces that all pages are made of.
+
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+
+/** Mark text from outside, so that a right-to-left name cannot reorder the figures next to it. */
+export const name = (text) => h("bdi", text);
+export const badge = (text, tone) => h("span.badge", { class: tone }, text);
+export const empty = (...text) => h("p.empty", text);
+export const alarm = (...text) => h("p.alarm", { role: "alert" }, text);
+export const caption = (...text) => h("p.caption", text);
+export const time = (ns) => h("time", format.time(ns));
+export const side = (word) => h("span.side", { class: word.toLowerCase() }, word.toUpperCase());
+export const button = (label, onclick, options) => h("button", { type: "button", onclick, ...options }, label);
+export const field = (label, control) => h("label.field", h("span", label), control);
+export const folded = (summary, ...content) => h("details", h("summary", summary), content);
+export const quote = (text, ...source) =>
+  h("blockquote", h("p", { dir: "auto" }, text), source.length > 0 && h("footer", source));
+
+export function gain(value, formatted = format.signed) {
+  return h("span.gain", { class: (value > 0 && "up") || (value < 0 && "down") }, formatted(value));
+}
+
+export function heading(title, subtitle, ...controls) {
+  return h("div.heading",
+    h("div", h("h1", { tabindex: -1 }, title), h("p.soft", subtitle)),
+    h("div.controls", controls),
+  );
+}
+
+/** Build a card. `title` is a string, or a list of the string and the controls next to it. */
+export function card(title, ...content) {
+  const [text, ...controls] = [title].flat();
+  return h("section.card", { key: text, "aria-label": text },
+    h("div.bar", h("h2", text), h("div.controls", controls)),
+    content,
+  );
+}
+
+export const tiles = (...content) => h("dl.tiles", content);
+
+export function tile(label, value, ...below) {
+  return h("div.tile", { key: label }, h("dt", label), h("dd.value", value), h("dd.below", below));
+}
+
+/** Build a bar that shows how much of a limit is used, and turns red at three quarters. */
+export function gauge(label, used, limit) {
+  return h("progress", { "aria-label": label, max: limit, value: used, class: used >= 0.75 * limit && "near" });
+}
+
+/** Build a list of labelled values, without those that are missing. */
+export function facts(values) {
+  const given = Object.entries(values).filter(([, value]) => value != null && value !== false && value !== "");
+  return given.length > 0 && h("dl.facts", given.map(([label, value]) => h("div", h("dt", label), h("dd", value))));
+}
+
+/** Show what could make the figures nearby misleading. */
+export function caveats(...sentences) {
+  const given = [...new Set(sentences.flat())].filter(Boolean);
+  return given.length > 0 && h("ul.caveats", given.map((sentence) => h("li", sentence)));
+}
+
+/** Build a table. `columns` maps each heading to a function from a row to its cell. */
+export function table(label, rows, columns) {
+  const [first, ...others] = Object.values(columns);
+  const line = (row) =>
+    h("tr", { key: row.id }, h("th", { scope: "row" }, first(row)), others.map((cell) => h("td", cell(row))));
+  return h("div.scroll", { tabindex: 0, role: "group", "aria-label": label },
+    h("table",
+      h("thead", h("tr", Object.keys(columns).map((title) => h("th", { scope: "col" }, title)))),
+      h("tbody", rows.map(line)),
+    ),
+  );
+}
+
+/** Build a labelled drop-down list. A choice is a value, or a pair of a value and its text. */
+export function select(label, choices, chosen, onchoose) {
+  const pairs = choices.map((choice) => (Array.isArray(choice) ? choice : [choice, choice]));
+  return field(label,
+    h("select", { "aria-label": label, ".value": chosen ?? "", onchange: ({ target }) => onchoose(target.value) },
+      pairs.map(([value, text]) => h("option", { key: value, ".value": value }, text)),
+    ),
+  );
+}
+
+/** Build a chart's legend from triples of a symbol, a colour of the theme and a text. */
+export function legend(...entries) {
+  return h("ul.legend", entries.map(([symbol, colour, text]) =>
+    h("li", h("i", { "data-symbol": symbol, "data-colour": colour, "aria-hidden": "true" }), text)));
+}

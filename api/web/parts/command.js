@@ -1,0 +1,76 @@
+// The dialog in which an operator gives a command and its reason. It is built once, from what the button stood for
+// when it was pressed, and lives outside the page: no refresh can change the trade that it confirms.
+
+import { apiUrl, bookName, bookPath, post } from "../lib/api.js";
+import { h, patch } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { refresh } from "../lib/route.js";
+import { alarm, button, caption, field, name } from "./basics.js";
+import { whyUrl } from "./events.js";
+import { checkServer, may, server } from "./frame.js";
+
+const COMMANDS = {
+  pause: ["Pause", "The book takes no new risk from now on. Open positions stay, and exits and stops still work."],
+  resume: ["Resume", "The book may open positions again. Its breakers are reset, and drawdown and daily loss count from here."],
+  kill: ["Kill", "The book cancels every order, closes every position at the market, and opens nothing until resumed."],
+  confirm: ["Confirm this trade of", "Risk checks the trade again at the current price before the order is sent."],
+  decline: ["Decline this trade of", "No order is sent."],
+  accept: ["Accept this text for", "Models will read the text, and their votes can lead to a trade."],
+  reject: ["Reject this text for", "Models will never read the text."],
+};
+
+/** Build the button for a command, if the user may give it. `subject()` shows the trade or text with the id `target`. */
+export function commandButton(command, book, target, subject) {
+  const options = { key: `${command} ${book} ${target}`, class: command === "kill" && "danger" };
+  return may("operate") && button(`${format.words(command)}…`, () => ask(command, book, target, subject), options);
+}
+
+function ask(command, book, target, subject) {
+  const [title, effect] = COMMANDS[command];
+  const headers = { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+  const reason = h("input", { required: true, pattern: ".*\\S.*", maxlength: 1000, autofocus: true });
+  const send = h("button.primary", { class: command === "kill" && "danger" }, format.words(command));
+  const close = button("Cancel", () => dialog.close());
+  const outcome = h("div.outcome", { role: "status" });
+
+  async function onsubmit(event) {
+    event.preventDefault();
+    reason.readOnly = send.disabled = true; // the server recognises a retry only if the reason is the same
+    patch(close, "Close");
+    patch(outcome, caption("Waiting for the book. Closing this window does not take the command back."));
+    let isDone = false;
+    try {
+      const body = { command, target, reason: reason.value };
+      const receipt = await post(apiUrl(bookPath(book, "commands")), body, headers);
+      isDone = receipt.status === "done";
+      const effects = h("a", { href: whyUrl(receipt, book), onclick: () => dialog.close() }, "See what came of it");
+      const done = h("p.done", h("b", "Done. "), receipt.detail, ". ", effects);
+      patch(outcome, isDone ? done : alarm("Not done yet. ", receipt.detail));
+    } catch (error) {
+      const isRefused = error.status >= 400 && error.status < 500;
+      patch(outcome, alarm(isRefused ? "Not done. " : "The command may or may not have arrived. ", error.message));
+    }
+    if (isDone) {
+      send.remove();
+    } else {
+      send.disabled = false;
+      patch(send, "Try again");
+      if (!dialog.open) show(); // a failure must be seen, even by someone who did not wait
+    }
+    close.focus();
+    await Promise.all([refresh(), checkServer()]);
+  }
+
+  const dialog = h("dialog", { "aria-label": `${title} ${bookName(book)}`, onclose: () => dialog.open || dialog.remove() },
+    h("form.stack", { onsubmit },
+      h("h2", title, " ", name(bookName(book)), "?"),
+      subject && h("div.subject", subject()),
+      h("p", effect),
+      field(`Reason, recorded in the log under ${server.me.operator}`, reason),
+      outcome,
+      h("div.controls", close, send),
+    ),
+  );
+  const show = () => document.body.appendChild(dialog).showModal();
+  show();
+}

@@ -1,0 +1,32 @@
+// Lists of events, and the links that open their causes.
+
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { urlWith } from "../lib/route.js";
+import { time } from "./basics.js";
+
+const TROUBLE = /Rejected|Tripped|Flagged|Kill|Paused|Declined|(Processing|Rule|Verdict)Failed/;
+
+/**
+ * Return the URL that opens the causes of an event or an id. `book` is needed on pages that show several books.
+ * The journal entry is part of it, because a text from outside can carry the id of another event.
+ */
+export function whyUrl(event, book) {
+  return urlWith({ why: event.id ?? event, entry: event.seq || null, ...(book && { of: book }) });
+}
+
+export function whyLink(event, label, book) {
+  return event ? h("a", { href: whyUrl(event, book) }, label) : label;
+}
+
+export const kind = (event) => h("b.kind", { class: TROUBLE.test(event.type) && "down" }, format.words(event.type));
+
+/** List `{ event, sentence }` entries. Those of journal entry `seq` are highlighted. */
+export function eventList(entries, seq) {
+  return h("ol.events", entries.map(({ event, sentence }) =>
+    h("li", { key: event.id },
+      h("a.event", { href: whyUrl(event), "aria-current": event.seq === seq && "time" },
+        time(event.observed_at), kind(event), h("span", sentence),
+      ),
+    )));
+}

@@ -1,0 +1,66 @@
+// What an event holds beyond its one sentence: reductions, votes, reasoning, prompts and texts.
+
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { caption, facts, name, quote, side, table } from "./basics.js";
+import { whyLink } from "./events.js";
+
+export function vote({ model, action, confidence, verdict, failure, weight, ignored }) {
+  const silence = failure || (action === "HOLD" && !confidence && "abstained");
+  return h("div.vote", { key: model },
+    whyLink(verdict, name(model)),
+    side(failure ? "–" : action),
+    silence
+      ? caption(format.words(silence))
+      : [h("progress", { value: confidence, "aria-label": "Confidence" }), h("span", format.fixed(confidence))],
+    weight && caption(`Weight ${format.fixed(weight / 1000)}`),
+    ignored && caption(ignored),
+  );
+}
+
+const optional = (value, formatted) => value != null && formatted(value);
+const votes = (event) => h("div", event.votes.map(vote));
+
+export const levels = (event) => ({
+  Limit: optional(event.limit_price, format.price),
+  Stop: optional(event.stop_price, format.price),
+  Target: optional(event.target_price, format.price),
+  "Stop distance": optional(event.stop_distance, format.price),
+  "Target distance": optional(event.target_distance, format.price),
+});
+
+const market = (part) => facts({
+  Close: format.price(part.close),
+  "Fast EMA": format.price(part.ema_fast),
+  "Slow EMA": format.price(part.ema_slow),
+  RSI: format.fixed(part.rsi),
+  ATR: format.price(part.atr),
+});
+
+const EVIDENCE = {
+  TradeApproved: (event) => [
+    event.clamps
+      ? table("Reductions", event.clamps, {
+          "Reduced by": (clamp) => [h("code", clamp.limit), " ", clamp.reason ?? format.exact(clamp.value)],
+          From: (clamp) => format.fixed(clamp.before),
+          To: (clamp) => format.fixed(clamp.after),
+        })
+      : caption("No limit reduced the size."),
+    facts(levels(event)),
+  ],
+  TradeProposed: (event) => caption("Conviction ", format.fixed(event.conviction)),
+  ConsensusReached: votes,
+  ConsensusFailed: votes,
+  VerdictGiven: (event) => [
+    event.reasoning && quote(event.reasoning),
+    event.key_factors && caption("Key factors: ", event.key_factors.join("; ")),
+    event.risk_note && caption("Main risk: ", event.risk_note),
+    facts(levels(event)),
+  ],
+  VerdictRequested: (event) => event.prompt.filter(({ part }) => part === "price").map(market),
+  TweetPosted: (event) => quote(event.text, name(event.author), " · ", format.plural(event.followers ?? 0, "follower")),
+  NewsPublished: (event) => quote([h("b", event.title), " ", event.text], name(event.source)),
+  NewsFlagged: (event) => event.excerpt && quote(event.excerpt, name(event.source)),
+};
+
+export const evidence = (event) => EVIDENCE[event.type]?.(event);

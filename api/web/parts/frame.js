@@ -1,0 +1,63 @@
+// What surrounds every page: the navigation, the user, and the banner that says when figures cannot be trusted.
+
+import { get, isLive, post } from "../lib/api.js";
+import { h, patch } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { current, url } from "../lib/route.js";
+import { badge, button, name } from "./basics.js";
+
+const PATIENCE_MS = 8000;
+let answeredAt = Date.now();
+
+/** Who is logged in and which books there are, as of the last check. */
+export const server = { me: null, live: [], runs: [], isLost: false };
+export const may = (scope) => server.me.scopes.includes(scope);
+
+/** Ask the server for its books, and show or clear the banner. */
+export async function checkServer() {
+  try {
+    const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), get("/books", {}, PATIENCE_MS)]);
+    Object.assign(server, books, { me, isLost: false });
+    answeredAt = Date.now();
+    patch(document.getElementById("trouble"), books.problems.map((problem) => h("p", h("b", problem))));
+    showFrame();
+  } catch (error) {
+    showLost(error);
+  }
+}
+
+export function showLost(error) {
+  server.isLost = true;
+  patch(document.getElementById("trouble"),
+    h("p",
+      h("b", error.status === 401 ? "You are logged out" : error.message, ". "),
+      `This page has not been updated since ${format.time(answeredAt * 1e6)} UTC. `,
+      server.live.length > 0 && "Live books may still be trading. ",
+      error.status === 401 ? ["Run ", h("code", `quorum token link --url ${location.origin}`)] : "Trying again…",
+    ),
+  );
+  showFrame();
+}
+
+export function showFrame() {
+  const { page, book } = current();
+  const run = book && !isLive(book) ? book : null;
+  const waiting = server.live.flatMap(({ state, health }) =>
+    [...state.confirmations, ...state.flagged].filter((event) => event.expires_at > health.now)).length;
+  const link = (route, ...label) => h("a", { href: url(route), "aria-current": route.page === page && "page" }, label);
+  patch(document.querySelector("nav"),
+    link({ page: "books" }, "Books"),
+    link({ page: "book", book }, "Timeline"),
+    link({ page: "models", book }, "Models"),
+    link({ page: "compare", book: run }, "Compare"),
+    link({ page: "what-if", book: run }, "What if"),
+    link({ page: "inbox", book: server.live.length ? null : run }, "Inbox", waiting > 0 && badge(waiting, "warn")),
+  );
+  patch(document.getElementById("user"),
+    server.me && [name(server.me.name), !may("operate") && badge("read only"), button("Log out", logOut)],
+  );
+  const title = document.querySelector("h1")?.firstChild.textContent;
+  document.title = [server.isLost && "Offline", waiting && `${waiting} waiting`, title, "Quorum"].filter(Boolean).join(" · ");
+}
+
+const logOut = () => post("/logout").then(() => location.assign("/login"), showLost);

@@ -1,0 +1,69 @@
+// A book at a glance: its status, its figures, what is wrong with it, and the buttons that stop it.
+
+import { bookName, isLive } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { current, url } from "../lib/route.js";
+import { alarm, badge, gain, gauge, name, select, tile, tiles } from "./basics.js";
+import { commandButton } from "./command.js";
+import { whyLink } from "./events.js";
+
+const TONES = { running: "good", paused: "warn", retired: "plain" };
+const OUT_OF_DATE = {
+  behind: "The desk is behind its journal, so these figures are out of date.",
+  "no worker": "No worker is running this book. These figures are out of date, and commands have no effect until one does.",
+  stopped: "The book has stopped after an error, and no longer manages its positions.",
+};
+
+export const statusBadge = (status) => badge(status, TONES[status] ?? "bad");
+
+export const bookChoices = (books) => books.map(({ id }) => [id, bookName(id) + (isLive(id) ? " (live)" : "")]);
+
+/** Build the list that shows the same page for another book. */
+export function bookPicker(label, choices) {
+  const { page, book } = current();
+  return select(label, choices, book, (chosen) => location.assign(url({ page, book: chosen })));
+}
+
+/** All three are always shown, so that a change of state never moves one under the pointer. */
+export function haltButtons(book, health) {
+  return health.status !== "retired" && ["pause", "resume", "kill"].map((command) => commandButton(command, book));
+}
+
+/** Say what is wrong with a live book now. The sentences hold no age, or a screen reader would repeat them. */
+export function healthAlarm(health) {
+  const isStale = health.is_stale && health.status !== "retired";
+  const stale = isStale && "Prices are stale or missing: equity may be wrong, and risk approves no entry without them.";
+  const problems = [OUT_OF_DATE[health.status], stale].filter(Boolean);
+  return problems.length > 0 && alarm(problems.join(" "));
+}
+
+export function haltNote(book, { halt, failure }) {
+  const by = halt && [whyLink(halt, format.words(halt.type), book), " by ", name(halt.operator)];
+  return [
+    halt && h("p.note", by, ` at ${format.time(halt.observed_at)}`, halt.reason && [": ", name(halt.reason)]),
+    failure && h("p.note", "Stopped: ", failure),
+  ];
+}
+
+/** Build the row of figures. Without `health`, the age of the data is as of the state's own time. */
+export function figures(book, state, health) {
+  const { max_drawdown_pct: limit, model_budget_today_usd: budget, breakers } = state;
+  const oldest = Math.min(...state.instruments.map((each) => each.priced_at ?? 0));
+  const age = health ? health.data_age_ns : oldest ? state.at - oldest : null;
+  const shownAge = age === null ? "No data" : format.duration(age / format.NS_PER_S);
+  return tiles(
+    tile("Equity", format.fixed(state.equity), h("span", state.currency, ", ", gain(state.pnl), " in all")),
+    tile(health ? "PnL today" : "PnL that day", gain(state.pnl_today), "since 00:00, after fees"),
+    tile("Drawdown", format.percent(state.drawdown_pct),
+      limit === null ? "no limit" : [gauge("Drawdown", state.drawdown_pct, limit), `limit ${format.exact(limit)} %`]),
+    tile("Open breakers", h("span", { class: breakers.length > 0 && "down" }, breakers.length || "None"),
+      breakers.map((breaker) => whyLink(breaker, format.words(breaker.rule), book))),
+    tile("Age of data", h("span", { class: health?.is_stale && "down" }, shownAge),
+      health?.is_stale ? "stale" : "since the last price"),
+    tile(health ? "Model cost today" : "Model cost that day", format.fixed(state.model_cost_today_usd),
+      budget === null
+        ? "USD, no daily budget"
+        : [gauge("Model budget", state.model_cost_today_usd, budget), `of ${format.exact(budget)} USD`]),
+  );
+}

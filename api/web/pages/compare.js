@@ -12,7 +12,7 @@ import { bookChoices } from "../parts/glance.js";
 
 const PAGE = 15;
 const CHART_STEPS = 800;
-const HEADLINE = ["total_return_pct", "max_drawdown_pct", "sharpe", "trades", "fees_paid"];
+const HEADLINE = ["total_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades", "fees_paid"];
 
 export async function comparePage({ book: a, b = server.runs.find(({ id }) => id !== a)?.id, offset = 0 }) {
   const whatIf = (label) => h("a.button", { href: url({ page: "what-if", book: a }) }, label);
@@ -30,7 +30,7 @@ export async function comparePage({ book: a, b = server.runs.find(({ id }) => id
     ),
     caveats(comparison.caveats),
     tiles(HEADLINE.map((wanted) => metrics.find(({ metric }) => metric === wanted)).map((each) =>
-      tile(`${labelOf(each)} of B`, valueOf(each, each.b), `A: ${valueOf(each, each.a)}`))),
+      tile(labelOf(each), valueOf(each, each.b), `in B; ${valueOf(each, each.a)} in A`))),
     h("div.columns",
       h("div.stack",
         card(["Equity", legend(["—", "hold", `A: ${bookName(a)}`], ["—", "book", `B: ${bookName(b)}`], ["●", "past", "First difference"])],
@@ -68,14 +68,18 @@ function pager(offset, total) {
   ];
 }
 
+/** Turn a record that arrives as JSON into "limit max_position_pct, value 10". */
+const plain = (value) => (value.startsWith("{") ? value.replace(/":|(?<=,)"/g, " ").replace(/["{}]/g, "") : value);
+
 function difference({ at, type, a, b, fields }, runA, runB) {
   const only = a && b ? null : (a ?? b);
-  const about = only && [only.role, only.side ?? only.target ?? only.action, only.quantity, only.key].filter(Boolean);
+  const { role, model } = a ?? b;
+  const about = only && [only.side ?? only.target ?? only.action, only.quantity, only.key].filter(Boolean);
   return h("li.difference",
-    h("div", h("b", format.words(type)), caption(time(at))),
+    h("div", h("b", format.words(type)), " ", role ?? model, caption(time(at))),
     h("div",
       only && h("p", h("b", `Only in ${a ? "A" : "B"}: `), about.join(" "), only.reason && caption(only.reason)),
-      fields.map((pair) => h("p", h("code.soft", pair.field), " ", pair.a, h("span.soft", " → "), h("b", pair.b))),
+      fields.map((pair) => h("p", h("code.soft", pair.field), " ", plain(pair.a), " → ", h("b", plain(pair.b)))),
     ),
     h("div.controls", a && whyLink(a, "Why in A", runA), b && whyLink(b, "Why in B", runB)),
   );
@@ -93,5 +97,5 @@ function plot({ equity_a, equity_b, first }) {
     return { kind: "line", colour, markers, points: grid.map((time) => ({ time, value: values.get(time) })) };
   };
   const fork = first && [{ time: snap(first.at / format.NS_PER_S), shape: "circle", position: "inBar", colour: "past" }];
-  return [{ title: "", height: 1, format: format.count, series: [curve(equity_a, "hold"), curve(equity_b, "book", fork)] }];
+  return [{ title: "", height: 1, format: format.fixed, series: [curve(equity_a, "hold"), curve(equity_b, "book", fork)] }];
 }

@@ -4,10 +4,10 @@ import { bookName, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
-import { badge, button, caption, card, empty, folded, heading, name, side, time } from "../parts/basics.js";
+import { badge, button, caption, card, empty, facts, folded, heading, name, side, time } from "../parts/basics.js";
 import { commandButton } from "../parts/command.js";
 import { whyLink } from "../parts/events.js";
-import { evidence } from "../parts/evidence.js";
+import { evidence, levels } from "../parts/evidence.js";
 import { server } from "../parts/frame.js";
 import { bookChoices, bookPicker, healthAlarm } from "../parts/glance.js";
 
@@ -54,6 +54,9 @@ function trade(item) {
   return decision(item, ["decline", "confirm"], event.id, () => [
     h("p.trade", side(event.side), ` ${format.exact(event.quantity)} `, name(event.instrument),
       ` for about ${format.fixed(event.notional)} `, live?.state.currency),
+    event.closes && h("p", `This ${event.target === "flat" ? "" : "first "}closes the position of ${event.closes}.`),
+    event.request && h("p", badge("manual", "warn"), " A person or a program asked for this trade, not the strategy."),
+    subject && facts(levels(subject.event)),
     subject && h("blockquote", subject.sentence), // a quote, because a program may have written the reason
     live && healthAlarm(live.health),
   ]);

@@ -31,6 +31,7 @@ export async function whatIfPage({ book }) {
     h("form.stack", { key: draft.key, onsubmit: (event) => replay(event, book, draft) },
       h("div.split", ruleCard(options, draft), modelsCard(options, draft)),
       [...sections].map(section),
+      caption("The best of many tries on the same data looks better than it will trade. Check it on another period."),
       replayBar(book, draft),
     ),
   ];

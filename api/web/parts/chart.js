@@ -16,6 +16,7 @@ const KINDS = {
   depth: (colour) => [charts.BaselineSeries, {
     lineWidth: 1, topLineColor: colour, bottomLineColor: colour,
     bottomFillColor1: `${colour}30`, bottomFillColor2: `${colour}30`,
+    autoscaleInfoProvider: (own) => ({ priceRange: { minValue: Math.min(-0.1, own()?.priceRange?.minValue ?? 0), maxValue: 0 } }),
   }],
   columns: (colour) => [charts.HistogramSeries, { color: `${colour}70` }],
 };
@@ -113,8 +114,9 @@ class TimeChart extends HTMLElement {
 
   #placeCursor() {
     const scale = this.#chart.timeScale();
-    const x = this.#content.cursor == null ? null : xOf(scale, this.#content.cursor);
-    this.#future.hidden = x === null;
+    this.#future.hidden = this.#content.cursor == null;
+    if (this.#future.hidden) return;
+    const x = Math.min(xOf(scale, this.#content.cursor) + scale.options().barSpacing / 2, scale.width());
     Object.assign(this.#future.style, { left: `${x}px`, width: `${scale.width() - x}px` });
   }
 }

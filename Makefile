@@ -18,10 +18,14 @@ help: ## Show this list
 setup: .venv/.ready ## Build .venv from the lock (rebuilds only if the lock has changed)
 	@:
 
-# A first demo installs the core only. The next target adds the extras and the tools.
+# A first demo installs only the core and the web server. Other targets add the remaining extras and the tools.
 .PHONY: demo
 demo: $(or $(wildcard .venv/.ready),.venv/.core) ## Replay a small synthetic market and write its report
 	@.venv/bin/quorum demo
+
+.PHONY: serve
+serve: $(or $(wildcard .venv/.ready),.venv/.core) ## Explore the runs in out/, such as the demo's, in a browser
+	@.venv/bin/quorum serve
 
 .PHONY: test
 test: .venv/.ready ## Run the quick tests; WORKERS=0 runs them in one process
@@ -75,7 +79,8 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	@$(COMPILE) pyproject.toml $(EXTRAS) --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --group crosscheck --constraints requirements/dev.lock \
 	    --output-file requirements/crosscheck.lock
-	@$(COMPILE) pyproject.toml --group build --constraints requirements/dev.lock --output-file requirements/core.lock
+	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
+	    --output-file requirements/core.lock
 	@$(COMPILE) pyproject.toml --extra local --group local-model --constraints requirements/dev.lock \
 	    --output-file requirements/local.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock

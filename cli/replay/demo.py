@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 import sys
 from pathlib import Path
 from typing import Annotated
@@ -61,3 +63,6 @@ def demo(
     sys.stdout.write(f"{out / 'archive'}: {rows:,} synthetic bars and texts of {days} days (seed {seed})\n")
     if run_replay(load_book(book), Settings(archive=out / "archive", out=out / "run")):
         raise typer.Exit(INTERRUPTED)
+    is_from_make = "MAKELEVEL" in os.environ and out == OUT  # then `quorum` need not be on the PATH
+    serve = "make serve" if is_from_make else shlex.join(["quorum", "serve", str(out / "run")])
+    sys.stdout.write(f"To see why it made each trade, in your browser: {serve}\n")

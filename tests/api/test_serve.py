@@ -1,0 +1,72 @@
+"""`quorum serve` and `quorum token`, as a user runs them."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import pty
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import httpx2
+import pytest
+
+from quorum.api.security.credentials import Credentials
+from quorum.api.server import listen
+from quorum.cli.main import EXTRAS
+from tests.cli.commands import quorum, refusal
+from tests.patience import PATIENCE_S
+
+
+@pytest.fixture(autouse=True)
+def _tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QUORUM_TOKEN_DIR", str(tmp_path / "tokens"))
+
+
+def test_serves_a_run_with_only_the_web_extra_and_stops_with_a_stream_open(run: Path) -> None:
+    missing = dict.fromkeys(module for module, extra in EXTRAS.items() if extra != "web")
+    program = f"import sys; sys.modules.update({missing}); from quorum.cli.main import run; run()"
+    command = [sys.executable, "-c", program, "serve", str(run.parent), "--port", "0"]
+    terminal, out = pty.openpty()
+    with subprocess.Popen(command, stdout=out, stderr=subprocess.PIPE) as process, os.fdopen(terminal) as shown:
+        os.close(out)
+        try:
+            url, _, secret = shown.readline().split()[1].partition("/login#")
+            headers = {"connection": "close"}  # an idle connection would time out on a busy machine
+            with httpx2.Client(base_url=url, headers=headers, timeout=PATIENCE_S, trust_env=False) as browser:
+                assert browser.post("/login", json={"secret": secret}).is_success
+                assert "run:" in browser.get("/api/v1/books").text
+                with browser.stream("GET", "/api/v1/stream"):
+                    process.send_signal(signal.SIGINT)
+                    assert process.communicate(timeout=PATIENCE_S)[1].strip() == b""
+        finally:
+            process.kill()
+    assert process.returncode == 130
+
+
+def test_refuses_addresses_that_cannot_work(run: Path) -> None:
+    with listen("127.0.0.1", 0) as taken:
+        assert "is in use" in refusal("serve", run, "--port", str(taken.getsockname()[1]))
+    assert "needs --url" in refusal("serve", run, "--host", "0.0.0.0")
+    assert "not the address of a server" in refusal("serve", run, "--url", "https://example.com/quorum")
+
+
+def test_tokens_are_issued_listed_and_revoked() -> None:
+    secret = quorum("token", "new", "bot", "--scope", "replay").out.strip()
+    assert Credentials().find("token", secret) is not None
+    assert quorum("token", "list").out.endswith("UTC  read,replay\n")
+    assert "exists" in refusal("token", "new", "bot")
+    assert "not a scope" in refusal("token", "new", "other", "--scope", "admin")
+    assert "not a valid name" in refusal("token", "new", "other", "--sign-as", "../ann")
+    assert quorum("token", "revoke", "bot").code == 0
+    assert Credentials().find("token", secret) is None
+    assert "no token" in refusal("token", "revoke", "bot")
+
+
+def test_only_your_own_link_signs_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(getpass, "getuser", lambda: "me")
+    for arguments in (["link"], ["link", "ann"], ["new", "bob"], ["new", "cron", "--sign-as", "bob"]):
+        quorum("token", *arguments)
+    assert {each.name: each.signs_as for each in Credentials().all()} == {"me": "me", "ann": "", "bob": "", "cron": "bob"}

@@ -6,10 +6,11 @@ import asyncio
 import errno
 import resource
 import socket
+from contextlib import AsyncExitStack
 from typing import Any
 
 import uvicorn
-from starlette.types import ASGIApp
+from starlette.applications import Starlette
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from quorum.api.security.access import Access
@@ -66,7 +67,23 @@ class _Connection(H11Protocol):
             self.transport.close()
 
 
-def server_of(app: ASGIApp, access: Access) -> uvicorn.Server:
+class _Server(uvicorn.Server):
+    """Raises what keeps the application from starting, such as a KafkaError. uvicorn would log a traceback."""
+
+    def __init__(self, app: Starlette, config: uvicorn.Config) -> None:
+        super().__init__(config)
+        self._app, self._running = app, AsyncExitStack()
+
+    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+        await self._running.enter_async_context(self._app.router.lifespan_context(self._app))
+        await super().startup(sockets)
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        async with self._running:
+            await super().shutdown(sockets)
+
+
+def server_of(app: Starlette, access: Access) -> uvicorn.Server:
     """Return a server for a guarded application: `server_of(app, access).run([listen(host, port)])`."""
     config = uvicorn.Config(
         app,
@@ -74,7 +91,7 @@ def server_of(app: ASGIApp, access: Access) -> uvicorn.Server:
         ws="websockets-sansio",
         ws_max_size=access.max_body_bytes,
         ws_per_message_deflate=False,  # would compress each message once per client
-        lifespan="on",
+        lifespan="off",
         timeout_keep_alive=access.request_timeout_s,
         log_config=None,
         log_level="error",  # lower levels print URLs, and let strangers fill the log
@@ -82,4 +99,4 @@ def server_of(app: ASGIApp, access: Access) -> uvicorn.Server:
         proxy_headers=False,
         server_header=False,
     )
-    return uvicorn.Server(config)
+    return _Server(app, config)

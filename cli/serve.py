@@ -68,5 +68,7 @@ def serve(
         else:  # whoever reads the log could use the link
             sys.stdout.write(f"Serving {address}\nTo log in, run: ")
         sys.stdout.write(f"quorum token link --url {address}\n")
+        if live:
+            sys.stdout.write(f"Pages open once the last {history} h have been read from Kafka.\n")
         sys.stdout.flush()
         server_of(create_app(sources, access), access).run([listener])

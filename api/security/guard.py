@@ -67,7 +67,7 @@ class _Usage:
 
 
 class Guard:
-    """Protects any ASGI application: `Guard(app, access)`."""
+    """Protects any ASGI application: `app.add_middleware(Guard, access=access)`."""
 
     def __init__(
         self,

@@ -15,6 +15,9 @@ import pytest
 
 from quorum.api.security.credentials import Credentials
 from quorum.api.server import listen
+from unittest.mock import Mock
+from quorum.api.sources import Sources
+from quorum.schemas.errors import KafkaError
 from quorum.cli.main import EXTRAS
 from tests.cli.commands import quorum, refusal
 from tests.patience import PATIENCE_S
@@ -51,6 +54,13 @@ def test_refuses_addresses_that_cannot_work(run: Path) -> None:
         assert "is in use" in refusal("serve", run, "--port", str(taken.getsockname()[1]))
     assert "needs --url" in refusal("serve", run, "--host", "0.0.0.0")
     assert "not the address of a server" in refusal("serve", run, "--url", "https://example.com/quorum")
+
+
+def test_a_cluster_that_does_not_answer_is_one_sentence(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Sources, "running", Mock(side_effect=KafkaError("Kafka does not answer")))
+    ended = quorum("serve", run, "--port", "0")
+    assert (ended.code, ended.err) == (3, "quorum: Kafka does not answer\n")
+    assert "/login#" not in ended.out, "only a terminal is shown a link"
 
 
 def test_tokens_are_issued_listed_and_revoked() -> None:

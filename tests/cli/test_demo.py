@@ -27,7 +27,8 @@ def run(out: Path, *args: str) -> Result:
 def test_the_demo_prints_the_path_of_its_report_last(tmp_path: Path) -> None:
     result = run(tmp_path, "--days", "2", "--fake-news")
     assert result.exit_code == 0, result.output
-    report = Path(result.stdout.splitlines()[-1])
+    assert "in your browser: quorum serve " in result.stdout.splitlines()[-1]
+    report = Path(result.stdout.splitlines()[-2])
     assert report == tmp_path / "run" / "report.html"
     assert report.read_text("utf-8").startswith("<!")
     assert "synthetic" in result.stdout

@@ -9,16 +9,16 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import httpx2
 import pytest
 
 from quorum.api.security.credentials import Credentials
 from quorum.api.server import listen
-from unittest.mock import Mock
 from quorum.api.sources import Sources
-from quorum.schemas.errors import KafkaError
 from quorum.cli.main import EXTRAS
+from quorum.schemas.errors import KafkaError
 from tests.cli.commands import quorum, refusal
 from tests.patience import PATIENCE_S
 
@@ -79,4 +79,9 @@ def test_only_your_own_link_signs_by_default(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(getpass, "getuser", lambda: "me")
     for arguments in (["link"], ["link", "ann"], ["new", "bob"], ["new", "cron", "--sign-as", "bob"]):
         quorum("token", *arguments)
-    assert {each.name: each.signs_as for each in Credentials().all()} == {"me": "me", "ann": "", "bob": "", "cron": "bob"}
+    assert {each.name: each.signs_as for each in Credentials().all()} == {
+        "me": "me",
+        "ann": "",
+        "bob": "",
+        "cron": "bob",
+    }

@@ -16,7 +16,6 @@ from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
 from functools import cached_property
-from quorum.api.reference.openapi import document
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -27,6 +26,7 @@ from fastapi.routing import iter_route_contexts
 from msgspec.structs import replace
 from starlette.routing import Mount, WebSocketRoute
 
+from quorum.api.reference.openapi import document
 from quorum.api.security.credentials import READ_ONLY, SCOPES, Scope
 from quorum.api.security.guard import PROOF
 from quorum.streams.kafka.admin import create_topics, delete_topics
@@ -148,7 +148,9 @@ class Target:
         sent = {name: value.format(port=port, **self.secrets) for name, value in headers.items()}
         if body is None and route.method == "POST" and route.path in WRITES:
             body = json.dumps(WRITES[route.path][1]).encode()
-        method, usual = ("GET", UPGRADE) if route.method == "WS" else (route.method, {"content-type": "application/json"})
+        method, usual = (
+            ("GET", UPGRADE) if route.method == "WS" else (route.method, {"content-type": "application/json"})
+        )
         with closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)) as connection:
             connection.request(method, f"{path}?{query}", body, usual | sent)
             with connection.getresponse() as response:
@@ -159,7 +161,9 @@ class Target:
         assert not text.startswith('"""'), f"{route} returned source code"
         assert kind == "application/json" or "onerror=alert" not in text, route
         assert not {"access-control-allow-origin", "set-cookie"} & set(response.headers), route
-        assert route.method == "WS" or "default-src 'self'" in response.headers.get("content-security-policy", ""), route
+        assert route.method == "WS" or "default-src 'self'" in response.headers.get("content-security-policy", ""), (
+            route
+        )
         if response.status in (401, 403) and kind == "application/json" and text:
             assert list(json.loads(text)) == ["detail"], route
         return response.status

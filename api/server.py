@@ -11,6 +11,7 @@ from typing import Any
 
 import uvicorn
 from starlette.applications import Starlette
+from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from quorum.api.security.access import Access
@@ -71,6 +72,7 @@ class _Server(uvicorn.Server):
     """Raises what keeps the application from starting, such as a KafkaError. uvicorn would log a traceback."""
 
     def __init__(self, app: Starlette, config: uvicorn.Config) -> None:
+        config.lifespan = "off"
         super().__init__(config)
         self._app, self._running = app, AsyncExitStack()
 
@@ -83,7 +85,7 @@ class _Server(uvicorn.Server):
             await super().shutdown(sockets)
 
 
-def server_of(app: Starlette, access: Access) -> uvicorn.Server:
+def server_of(app: ASGIApp, access: Access) -> uvicorn.Server:
     """Return a server for a guarded application: `server_of(app, access).run([listen(host, port)])`."""
     config = uvicorn.Config(
         app,
@@ -91,7 +93,7 @@ def server_of(app: Starlette, access: Access) -> uvicorn.Server:
         ws="websockets-sansio",
         ws_max_size=access.max_body_bytes,
         ws_per_message_deflate=False,  # would compress each message once per client
-        lifespan="off",
+        lifespan="on",
         timeout_keep_alive=access.request_timeout_s,
         log_config=None,
         log_level="error",  # lower levels print URLs, and let strangers fill the log
@@ -99,4 +101,4 @@ def server_of(app: Starlette, access: Access) -> uvicorn.Server:
         proxy_headers=False,
         server_header=False,
     )
-    return _Server(app, config)
+    return _Server(app, config) if isinstance(app, Starlette) else uvicorn.Server(config)

@@ -45,6 +45,7 @@ COMMANDS = "/api/v1/books/{book}/commands"
 WRITES: dict[str, tuple[Scope, dict[str, Any]]] = {
     COMMANDS: ("operate", {"command": "resume", "reason": "attack", "wait_s": 0}),
     "/api/v1/books/{book}/what-if": ("replay", {"settings": {"risk.order_pct": 5}}),
+    "/api/v1/predictions/analyze": ("replay", {"symbol": "BTC"}),
 }
 """The scope and a valid body of each route that changes something. A test fails if one is missing."""
 VALID = {"book": "live:btc", "symbol": BTC}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from functools import partial
 from http import HTTPStatus
 from itertools import count
 from pathlib import Path
@@ -21,9 +21,9 @@ from quorum.api.security.scopes import needs
 from quorum.api.sources import Sources
 from quorum.api.wire import Json, Served, returns
 from quorum.replay.difference.changes import Change, Changeable, changeable, changed_book
-from quorum.replay.difference.child import replay_in_child
+from quorum.replay.difference.child import in_child
 from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
-from quorum.replay.difference.whatif import FROM_LIVE, Answers, answers_of
+from quorum.replay.difference.whatif import FROM_LIVE, Answers, answers_of, replay_changed
 from quorum.replay.report.compare import Finished
 from quorum.schemas.errors import QuorumError
 
@@ -54,23 +54,31 @@ class WhatIf(msgspec.Struct, frozen=True):
 
 
 class Comparisons:
-    """The latest comparisons. They are computed one at a time, and requests for the same one share the work."""
+    """The latest comparisons. They are computed one at a time, so requests for the same one share the work."""
 
-    def __init__(self, thread: ThreadPoolExecutor) -> None:
-        self._thread = thread
-        self._known: dict[object, asyncio.Future[Comparison]] = {}
+    def __init__(self) -> None:
+        self._turn = asyncio.Lock()
+        self._known: dict[object, Comparison] = {}
 
     async def of(self, a: Path, b: Path) -> Comparison:
-        """Return the comparison of two runs. It is computed again once a new run has replaced one of them."""
-        key = tuple((folder, folder.exists() and folder.stat().st_mtime_ns) for folder in (a, b))
-        if key not in self._known and len(self._known) >= MAX_COMPARISONS:
-            oldest = next((each for each, work in self._known.items() if work.done()), None)
-            if oldest is None:
-                raise _busy(f"{MAX_COMPARISONS} comparisons")
+        """Return the comparison of two runs."""
+        key = _versions(a, b)
+        if key not in self._known:
+            async with self._turn:
+                if key not in self._known:
+                    self.add(key, await in_child(partial(compare_runs, a, b)))
+        return self._known[key]
+
+    def add(self, key: object, comparison: Comparison) -> None:
+        """Remember a comparison under the `_versions` of its runs."""
+        self._known[key] = comparison
+        for oldest in list(self._known)[:-MAX_COMPARISONS]:
             del self._known[oldest]
-        work = self._known.pop(key, None) or asyncio.wrap_future(self._thread.submit(compare_runs, a, b))
-        self._known[key] = work
-        return await asyncio.shield(work)
+
+
+def _versions(*folders: Path) -> object:
+    """Return a key that changes when a new run replaces the one in any of the folders."""
+    return tuple((folder, folder.exists() and folder.stat().st_mtime_ns) for folder in folders)
 
 
 class WhatIfs:
@@ -87,12 +95,12 @@ class WhatIfs:
     async def run(self, original: Path, change: Change) -> WhatIf:
         """Replay a run with a change, and serve the result."""
         if len(self._running) >= MAX_RUNNING:
-            raise _busy(f"{MAX_RUNNING} what-ifs")
+            raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, f"{MAX_RUNNING} what-ifs are running; try again shortly")
         out = self._root / f"what-if-{next(self._numbers)}"
         self._running[out] = original
         try:
-            await replay_in_child(original, change, out)
-            comparison = await self._comparisons.of(original, out)
+            comparison = await in_child(partial(replay_changed, original, change, out))
+            self._comparisons.add(_versions(original, out), comparison)
             answers = answers_of(Finished.read(out))
             return WhatIf(await self._keep(out), answers, comparison.page())
         except BaseException:
@@ -119,10 +127,6 @@ def _bytes_in(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*"))
 
 
-def _busy(what: str) -> HTTPException:
-    return HTTPException(HTTPStatus.TOO_MANY_REQUESTS, f"{what} are running; try again shortly", {"retry-after": "5"})
-
-
 def _folder(sources: Sources, book: str) -> Path:
     folder = sources.find(book).folder
     if folder is None:
@@ -132,14 +136,10 @@ def _folder(sources: Sources, book: str) -> Path:
 
 @asynccontextmanager
 async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
-    thread = ThreadPoolExecutor(1, "compare")
     with TemporaryDirectory(prefix="quorum-what-if-", ignore_cleanup_errors=True) as root:
-        app.state.comparisons = Comparisons(thread)
+        app.state.comparisons = Comparisons()
         app.state.what_ifs = WhatIfs(Path(root), app.state.sources, app.state.comparisons)
-        try:
-            yield
-        finally:
-            thread.shutdown(wait=False, cancel_futures=True)
+        yield
 
 
 router = APIRouter(prefix="/api/v1", tags=["what if"], lifespan=_lifespan)

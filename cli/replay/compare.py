@@ -94,5 +94,7 @@ def _described(title: str, difference: Difference) -> Iterator[str]:
     sides = {name: event for name, event in (("A", difference.a), ("B", difference.b)) if event is not None}
     places = " and ".join(f"{name} (seq {event.seq})" for name, event in sides.items())
     yield f"{title}: {difference.type} at {moment(difference.at)}, {'only ' if len(sides) == 1 else ''}in {places}"
+    if not difference.fields:
+        yield f"  {difference.sentence}"
     for each in difference.fields:
         yield f"  {each.field}: {each.a} → {each.b}"

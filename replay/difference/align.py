@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import heapq
 import re
-from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import groupby, zip_longest
 from operator import attrgetter
@@ -18,7 +17,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from quorum.replay.report.compare import shown
+from quorum.replay.timeline.describe import describe
 from quorum.schemas.base import Event
+from quorum.schemas.topics import EVENT_TYPES
 
 _ALTERNATIVES = (
     ("NewsVetted", "NewsDiscarded", "NewsFlagged"),
@@ -54,6 +55,8 @@ class Difference(msgspec.Struct, frozen=True):
     """When the earlier of the two was observed, in ns."""
     type: str
     """Type of the event in A, or else in B."""
+    sentence: str
+    """Describes that event. It may contain outside text."""
     a: Event | None
     b: Event | None
     fields: list[FieldPair]
@@ -80,7 +83,7 @@ class _Side:
     def __init__(self, numbers: dict[Hashable, int], *, is_b: bool) -> None:
         self._numbers, self._is_b = numbers, is_b
         self._identities: dict[str, int] = {}
-        self._seen: Counter[Hashable] = Counter()
+        self._seen: dict[Hashable, int] = {}
 
     def placed(self, events: Iterable[Event]) -> Iterator[_Placed]:
         """Yield the events with their identities, a moment at a time, because a stop names the entry after it."""
@@ -92,25 +95,27 @@ class _Side:
         return _DERIVED_ID.sub(lambda found: f"#{self._identities.get(found[0])}", text)
 
     def _identify(self, event: Event) -> int:
-        known, name = self._identities, type(event).__name__
-        key, subject = "" if event.key == event.book else event.key, _first(event, _SUBJECTS)
-        if subject not in known and hasattr(event, "question"):  # a question is no event: its first request stands in
+        known, (name, about, role) = self._identities, _SHAPES[type(event)]
+        key, subject = "" if event.key == event.book else event.key, getattr(event, about)
+        if about == "question" and subject not in known:  # a question is no event: its first request stands in
             known[subject] = self._number(("question", key, known.get(event.cause, event.observed_at)))
-        step = _STEP.get(name, name), key, _first(event, _ROLES), known.get(subject, event.observed_at)
+        step = name, key, role and getattr(event, role), known.get(subject, event.observed_at)
         known[event.id] = self._number(step)
         return known[event.id]
 
     def _number(self, step: Hashable) -> int:
         """Return the identity of a step's next occurrence: an order may fill several times."""
-        self._seen[step] += 1
-        return self._numbers.setdefault((step, self._seen[step]), len(self._numbers))
+        count = self._seen[step] = self._seen.get(step, 0) + 1
+        return self._numbers.setdefault((step, count), len(self._numbers))
 
 
-def _first(event: Event, fields: Sequence[str]) -> str:
-    for field in fields:
-        if value := getattr(event, field, ""):
-            return value
-    return ""
+def _shape(kind: type[Event]) -> tuple[str, str, str]:
+    """Return a type's step, and the fields with its subject and its role. The last is empty if it has no role."""
+    subject, role = (next((x for x in names if x in kind.__struct_fields__), "") for names in (_SUBJECTS, _ROLES))
+    return _STEP.get(kind.__name__, kind.__name__), subject, role
+
+
+_SHAPES = {kind: _shape(kind) for kind in EVENT_TYPES}
 
 
 def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
@@ -126,19 +131,25 @@ def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
             continue
         in_a, in_b = (earlier.event, later.event) if later.is_b else (later.event, earlier.event)
         if fields := _differing_fields(in_a, in_b, sides):
-            found.append((earlier, Difference(earlier.event.observed_at, type(in_a).__name__, in_a, in_b, fields)))
+            found.append((earlier, _difference(in_a, in_b, fields)))
         else:
             equal += 1
     for alone in waiting.values():
-        pair = (None, alone.event) if alone.is_b else (alone.event, None)
-        found.append((alone, Difference(alone.event.observed_at, type(alone.event).__name__, *pair, [])))
+        only_a, only_b = (None, alone.event) if alone.is_b else (alone.event, None)
+        found.append((alone, _difference(only_a, only_b, [])))
     # An extra event comes before the pair that it displaced.
     found.sort(key=lambda each: (each[0].position, bool(each[1].fields)))
     return Aligned([difference for _, difference in found], equal)
 
 
+def _difference(a: Event | None, b: Event | None, fields: list[FieldPair]) -> Difference:
+    events = [event for event in (a, b) if event is not None]
+    at = min(event.observed_at for event in events)
+    return Difference(at, type(events[0]).__name__, describe(events[0]), a, b, fields)
+
+
 def _differing_fields(a: Event, b: Event, sides: tuple[_Side, _Side]) -> list[FieldPair]:
-    if msgspec.structs.replace(a, seq=b.seq) == b:
+    if a == b or msgspec.structs.replace(a, seq=b.seq) == b:
         return []
     return [
         FieldPair(path, *(shown(msgspec.to_builtins(value)) for value in (x, y)))

@@ -133,7 +133,7 @@ def _models(book: Book) -> list[ModelOption]:
 def _rules(book: Book) -> dict[str, str | Code]:
     rules: dict[str, str | Code] = {**{name: name for name in BUILT_IN_RULES}, **library()}
     own = book.strategy.rule
-    return rules if own in rules.values() else {str(own): own} | rules
+    return rules if own in rules.values() else {str(own): own, **rules}
 
 
 def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
@@ -159,7 +159,7 @@ def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> B
     """
     _check_allowed(book, change)
     data = msgspec.to_builtins(book)
-    rule = rule_file or book.strategy.rule
+    rule: str | Code = rule_file or book.strategy.rule
     if change.rule is not None:
         rule = _rules(book)[one_of(_rules(book), change.rule, "rule")]
     if rule != book.strategy.rule:

@@ -1,4 +1,4 @@
-"""Finds the inputs of a run again for a what-if, and reports how far its recorded answers reached.
+"""Replays the inputs of a run with a change, and reports how far its recorded answers reached.
 
 A run's folder may come from anyone. The buckets that it names are never contacted, and a local archive that it names is
 replayed only if its files have the digests that the run recorded.
@@ -14,12 +14,15 @@ import msgspec
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.sources import open_archive
+from quorum.replay.difference.changes import Change, changed_book
+from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.replayed import Replayed
 from quorum.replay.report.compare import Finished, input_digests
+from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.errors import ArchiveError, QuorumError
 
-FROM_LIVE = "backtest the book on its lake with `quorum replay BOOK.yaml --archive LAKE`, and use that run"
+FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"
 
 
 class Answers(msgspec.Struct, frozen=True):
@@ -31,6 +34,13 @@ class Answers(msgspec.Struct, frozen=True):
     computed: int
     unanswered: int
     recorded_pct: float
+
+
+def replay_changed(original: Path, change: Change, out: Path) -> Comparison:
+    """Write the what-if of a run to `out`, and compare the two. Raises QuorumError."""
+    run = Finished.read(original)
+    Run(changed_book(run.book, change), same_inputs(run, out)).run(lambda _: None)
+    return compare_runs(original, out)
 
 
 def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Settings:

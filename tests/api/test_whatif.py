@@ -7,6 +7,7 @@ import json
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -39,7 +40,10 @@ def test_a_what_if_becomes_a_run_whose_comparison_is_cached(
     first = result["comparison"]["first"]
     assert (first["type"], first["fields"][0]["field"]) == ("TradeApproved", "quantity")
     assert client.get(f"/api/v1/books/{result['book']}/why", params={"event": first["b"]["id"]}).status_code == 200
-    monkeypatch.delattr(whatif, "compare_runs")
+    reverse = {"a": result["book"], "b": book}
+    assert client.get("/api/v1/compare", params=reverse).json()["first"]["a"] == first["b"]
+    monkeypatch.delattr(whatif, "in_child")
+    assert client.get("/api/v1/compare", params=reverse).status_code == 200
     page = client.get("/api/v1/compare", params={"a": book, "b": result["book"], "offset": 3, "limit": 2}).json()
     assert page["decisions"] == result["comparison"]["decisions"][3:5]
 
@@ -49,7 +53,7 @@ PATHS = """archive name on_unrecorded risk risk.code risk.code.source strategy.r
     instruments.0.id operators.eve __class__ risk.order_pct.x strategy.with.x analysts.screen strategy.mode cash"""
 HOSTILE: list[object] = [
     *({"settings": {path: "../evil.py"}} for path in PATHS.split()),
-    *({"settings": {"risk.max_order_notional": x}} for x in (-1, 10**400, float("nan"), True, [], {}, "\ud800")),
+    *({"settings": {"risk.max_order_notional": x}} for x in (-1, 10**400, float("nan"), True, [1], {"a": 1}, "\ud800")),
     *({"settings": {"cash": x}} for x in ("NaN", "sNaN", "1e999999999", None)),
     *({"rule": x} for x in ("evil.py", "/etc/passwd", "../library/pairs", "", "x" * 101, {"source": "import os"})),
     *({"models": [x, "trend"]} for x in ("openai", "python", "trend", "http://evil", {"kind": "openai"})),
@@ -60,7 +64,7 @@ HOSTILE: list[object] = [
 
 
 def test_hostile_requests_start_no_process(server: Server, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(whatif, "replay_in_child")
+    monkeypatch.delattr(whatif, "in_child")
     client = server.client("replay")
     for body in HOSTILE:
         answer = client.post(url, content=json.dumps(body), headers={"content-type": "application/json"})
@@ -103,11 +107,12 @@ def test_only_so_many_run_and_are_kept(run: Path, url: str, monkeypatch: pytest.
     started: list[Path] = []
     may_end = threading.Event()
 
-    async def copy(original: Path, _: object, out: Path) -> None:
-        started.append(shutil.copytree(original, out))
+    async def copy(work: partial[object]) -> object:
+        started.append(shutil.copytree(run, work.args[-1]))
         await asyncio.to_thread(may_end.wait, PATIENCE_S)
+        return Mock(page=dict)
 
-    monkeypatch.setattr(whatif, "replay_in_child", copy)
+    monkeypatch.setattr(whatif, "in_child", copy)
     monkeypatch.setattr(whatif, limit, 1)
     with serving(run) as server, ThreadPoolExecutor() as pool:
         client = server.client("replay")

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from quorum.schemas.book.code import Code
-from tests.cli.commands import refusal
+from tests.cli.commands import EXAMPLES, ROOT, refusal
 from tests.cli.test_own_voters import REPLAY, succeeds, write_book
 from tests.replay.cassettes import bars
 
@@ -116,3 +116,10 @@ def test_mistakes_get_one_sentence() -> None:
     assert "was interrupted" in refusal("whatif", "run")
     Path("run/replay.json").unlink()
     assert "live session" in refusal("whatif", "run")
+
+
+def test_the_documented_example_prints_what_the_page_shows() -> None:
+    page = (ROOT / "docs" / "what-if.md").read_text("utf-8").partition("\n## ")[0]
+    _, command, *shown = (line[4:] for line in page.splitlines() if line.startswith("    "))
+    succeeds("replay", str(EXAMPLES / "btc.yaml"), "--no-report")
+    assert "\n".join(shown) in succeeds(*command.split()[1:])

@@ -12,7 +12,7 @@ import pytest
 from quorum.cli.book.files import load_book, read_settings
 from quorum.replay.difference.changes import Change, changeable, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
-from quorum.replay.difference.whatif import same_inputs
+from quorum.replay.difference.whatif import replay_changed
 from quorum.replay.report.compare import Finished
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
@@ -27,15 +27,13 @@ JANUARY_3 = 1_704_240_000 * 10**9
 
 
 def replayed(book: Book, out: Path, **settings: Any) -> Path:
-    settings = {"archive": EXAMPLES / "archive", "end_ns": JANUARY_3} | settings
+    settings = {"archive": EXAMPLES / "archive", "end_ns": JANUARY_3, **settings}
     Run(book, Settings(out=out, report=False, **settings)).run(lambda _: None)
     return out
 
 
 def what_if(run: Path, out: Path, **change: Any) -> Comparison:
-    original = Finished.read(run)
-    Run(changed_book(original.book, Change(**change)), same_inputs(original, out)).run(lambda _: None)
-    return compare_runs(run, out)
+    return replay_changed(run, Change(**change), out)
 
 
 def first_of(compared: Comparison) -> str:

@@ -24,7 +24,8 @@ CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,re
 def test_generated_requests_get_documented_responses(server: Server, book: str, tmp_path: Path) -> None:
     event = server.client().get(f"/api/v1/books/{book}/events?group=orders").json()["entries"][-1]["event"]["id"]
     known = {"book": book, "a": book, "b": book, "symbol": INSTRUMENT, "event": event}  # or nearly all would be 404
-    lines = [f'{name} = "{value}"' for name, value in known.items()]
+    known |= {"body.symbol": INSTRUMENT, "body.book": book}
+    lines = [f'"{name}" = "{value}"' for name, value in known.items()]
     (tmp_path / "schemathesis.toml").write_text("\n".join(["[parameters]", *lines]))
     is_deep = os.environ.get("HYPOTHESIS_PROFILE") == "deep"
     depth = "--phases=coverage,fuzzing -n100" if is_deep else "--phases=fuzzing -n8 --generation-deterministic"

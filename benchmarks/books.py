@@ -63,11 +63,12 @@ class Progress:
 
     def behind_s(self) -> list[float]:
         """Return the current lag of each book, in seconds."""
-        for message in self._consumer.consume(100_000, 0):
+        messages = self._consumer.consume(100_000, 0)
+        now = time.time_ns()  # before decoding: a minute of progress takes long enough to pass for lag
+        for message in messages:
             book = (message.key() or b"").decode()
             if message.error() is None and book in self._at:
                 self._at[book] = decode_own(message.value() or b"").observed_at
-        now = time.time_ns()
         return [(now - at) / NS_PER_S for at in self._at.values()]
 
 

@@ -11,7 +11,7 @@ from quorum.api import web
 from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
 from quorum.api.reference import openapi
-from quorum.api.routes import books, commands, inbox, me, overview, predictions, stream, whatif
+from quorum.api.routes import books, commands, inbox, me, overview, predictions, stream, trading, whatif
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
@@ -27,6 +27,7 @@ ROUTERS = (
     predictions.router,
     commands.router,
     stream.router,
+    trading.router,
     whatif.router,
     web.router,
 )

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import typer
 
-from quorum.cli import serve, tokens
+from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
@@ -43,6 +43,7 @@ whatif.register(app)
 why.register(app)
 serve.register(app)
 tokens.register(app)
+mcp.register(app)
 dataset.register(app)
 importing.register(app)
 backfill.register(app)
@@ -78,6 +79,8 @@ EXTRAS = {
     "fastapi": "web",
     "faust": "live",
     "feedparser": "feeds",
+    "httpx2": "mcp",
+    "mcp": "mcp",
     "mode": "live",
     "openai": "models",
     "prometheus_client": "live",

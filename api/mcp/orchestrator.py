@@ -1,0 +1,123 @@
+"""The orchestrator: one MCP server in front of several deployments.
+
+It has either the analysts or the trading tools, never both, so it cannot carry a tweet to `create_order`. The
+docstrings of the tools are what a model reads about them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any
+
+from quorum.api.mcp.analyst import Analyst
+from quorum.api.mcp.client import Api
+from quorum.api.mcp.routing import Direction, rank
+from quorum.api.mcp.tools import BookId, Server, Tool
+from quorum.api.mcp.venue import Price, Quantity, Reason, Symbol, Venue
+from quorum.api.trading.views import Account
+from quorum.schemas.errors import QuorumError
+
+INSTRUCTIONS = "Combines the live books of several Quorum servers. Call call_tool without arguments to list them."
+MONEY = ("equity", "cash", "pnl", "pnl_today")
+
+
+class Orchestrator:
+    """Runs `NAME/venue` for each named API, and `NAME/analyst` unless it can trade."""
+
+    def __init__(self, apis: Mapping[str, Api], *, trading: bool) -> None:
+        self._trading = trading
+        self._venues = {f"{name}/venue": Venue(api, trading=trading) for name, api in apis.items()}
+        self._servers = {name: venue.server() for name, venue in self._venues.items()}
+        if not trading:
+            self._servers |= {f"{name}/analyst": Analyst(api).server() for name, api in apis.items()}
+
+    def server(self) -> Server:
+        """Return the MCP server."""
+        reading: list[Tool] = [self.get_combined_portfolio, *([] if self._trading else [self.call_tool])]
+        trading: list[Tool] = [self.call_tool, self.execute_trade_on_best_venue] if self._trading else []
+        return Server("orchestrator", INSTRUCTIONS, self._options, reading, trading)
+
+    async def _options(self) -> object:
+        accounts, unreachable = await self._accounts()
+        return {
+            "servers": {name: [tool.name for tool in await each.list_tools()] for name, each in self._servers.items()},
+            "symbols": sorted({ticker.instrument.partition("@")[0] for _, each in accounts for ticker in each.tickers}),
+            "unreachable": unreachable,
+        }
+
+    async def _accounts(self) -> tuple[list[tuple[str, Account]], list[str]]:
+        """Return each live account with the name of its server, and the errors of the servers that gave none."""
+        errors: list[str] = []
+
+        async def ask(name: str) -> list[tuple[str, Account]]:
+            try:
+                return [(name, account) for account in await self._venues[name].live_accounts()]
+            except QuorumError as error:
+                errors.append(f"{name}: {error}")
+                return []
+
+        return [each for answer in await asyncio.gather(*map(ask, self._venues)) for each in answer], sorted(errors)
+
+    async def call_tool(self, server: str, tool: str = "", arguments: dict[str, Any] | None = None) -> object:
+        """Call a tool of one server. With only `server`, describe its tools and their arguments."""
+        if server not in self._servers:
+            raise QuorumError(f"the server must be one of {', '.join(self._servers)}")
+        if not tool:
+            tools = await self._servers[server].list_tools()
+            return {each.name: {"description": each.description, "arguments": each.input_schema} for each in tools}
+        return await self._servers[server].call_tool(tool, arguments or {})
+
+    async def get_combined_portfolio(self) -> object:
+        """Return all live books, paper and real alike, with totals by currency and the net notional of each symbol.
+
+        Currencies are not converted. If `unreachable` is not empty, the totals are incomplete.
+        """
+        accounts, unreachable = await self._accounts()
+        totals: dict[str, dict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
+        net: dict[str, dict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
+        books = []
+        for server, account in accounts:
+            if account.status == "retired":
+                continue
+            shown = ("book", "at", "status", "currency", *MONEY, "positions")
+            books.append({"server": server} | {name: getattr(account, name) for name in shown})
+            for name in MONEY:
+                totals[account.currency][name] += getattr(account, name)
+            for position in account.positions:
+                net[account.currency][position.instrument.partition("@")[0]] += position.notional
+        return {"unreachable": unreachable, "totals": totals, "net_notional": net, "books": books}
+
+    async def execute_trade_on_best_venue(
+        self,
+        symbol: Symbol,
+        target: Direction,
+        max_quantity: Quantity,
+        reason: Reason,
+        limit_price: Price | None = None,
+        stop_price: Price | None = None,
+        books: list[BookId] | None = None,
+    ) -> object:
+        """Propose a new position to the one book with the best fresh price after fees; `books` narrows the choice.
+
+        Risk may cut or reject it, and then a person must confirm it in the web UI; you cannot. Prices move until then,
+        so consider `limit_price`. `short` opens a short position; to sell a holding, use its server's create_order.
+        """
+        accounts, unreachable = await self._accounts()
+        if unreachable:  # an earlier attempt may be waiting there
+            raise QuorumError(f"nothing was proposed, because the books cannot all be compared: {unreachable[0]}")
+        if unknown := set(books or ()) - {account.book for _, account in accounts}:
+            raise QuorumError(f"there is no live book {min(unknown)}; get_combined_portfolio lists them")
+        offers, skipped = rank([each for each in accounts if books is None or each[1].book in books], symbol, target)
+        if not offers:
+            raise QuorumError(f"nothing was proposed: {'; '.join(skipped) or 'none of the books trades this symbol'}")
+        best = offers[0]
+        try:
+            order = await self._venues[best.server].create_order(
+                best.book, best.instrument, target, reason, max_quantity, limit_price, stop_price
+            )
+        except QuorumError as error:
+            raise QuorumError(f"{best.book} on {best.server} was chosen, and no other was tried: {error}") from None
+        return {"server": best.server, "book": best.book, "order": order, "offers": offers, "skipped": skipped}

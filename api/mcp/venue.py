@@ -1,0 +1,162 @@
+"""The venue server: prices, account and orders. It may be able to trade, so it returns no outside text.
+
+The docstrings of the tools are what a model reads about them.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Annotated, Literal
+from urllib.parse import quote
+
+import msgspec
+from pydantic import Field
+
+from quorum.api.mcp.client import Api
+from quorum.api.mcp.tools import BookId, Server, Tool
+from quorum.api.trading.views import Account, Order, Ticker
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.decisions import Target
+
+INSTRUCTIONS = (
+    "Prices, positions and orders of Quorum's books. A book is one account. All figures come from its log, not from "
+    "the exchange, so check `is_stale`. Call a tool without arguments to list books and symbols."
+)
+WAIT_S = 20.0
+"""How long a call waits for risk's answer. Clients commonly give up after 60 s."""
+UNIT_S = {"m": 60, "h": 3_600, "d": 86_400}
+Symbol = Annotated[str, Field(description="Such as BTC/USD, or BTC/USD@binance.")]
+Reason = Annotated[str, Field(description="Why. It is recorded in the log.")]
+Quantity = Annotated[Decimal, Field(gt=0, description="In units of the instrument. Risk may allow less.")]
+Price = Annotated[float, Field(gt=0, allow_inf_nan=False, strict=True)]
+
+
+def is_named(instrument: str, symbol: str) -> bool:
+    """Return whether a symbol, with or without its venue, names an instrument."""
+    return symbol in (instrument, instrument.partition("@")[0])
+
+
+class Venue:
+    """The books of one `quorum serve`. With `trading`, runs are hidden: a stranger may have chosen their names."""
+
+    def __init__(self, api: Api, *, trading: bool) -> None:
+        self._api, self._trading = api, trading
+
+    def server(self) -> Server:
+        """Return the MCP server. Without `trading`, it has no tool that changes anything."""
+        market: list[Tool] = [self.get_ticker, self.get_klines, self.get_orderbook]
+        account: list[Tool] = [self.get_account, self.get_positions, self.get_futures_positions, self.get_leverage]
+        trading: list[Tool] = [self.create_order, self.cancel_order] if self._trading else []
+        return Server("venue", INSTRUCTIONS, self._options, [*market, *account, self.get_order], trading)
+
+    async def live_accounts(self) -> list[Account]:
+        """Return the accounts of all live books."""
+        return [await self.get_account(book) for book in await self._api.books(with_runs=False)]
+
+    async def _options(self) -> object:
+        live = {each.book: [ticker.instrument for ticker in each.tickers] for each in await self.live_accounts()}
+        return {"books": await self._api.books(with_runs=not self._trading), "symbols": live}
+
+    def _path(self, book: str) -> str:
+        if self._trading and not book.startswith("live:"):
+            raise QuorumError("a server that can trade shows only live books")
+        return f"/books/{book}"
+
+    async def get_account(self, book: BookId) -> Account:
+        """Return a book's status, cash, equity, PnL, prices, positions and open orders."""
+        return msgspec.convert(await self._api.get(f"{self._path(book)}/account"), Account)
+
+    async def get_ticker(self, book: BookId, symbol: Symbol) -> Ticker:
+        """Return the last price that the book has seen, its time, and whether it is too old to trade on."""
+        tickers = (await self.get_account(book)).tickers
+        found = [each for each in tickers if is_named(each.instrument, symbol)]
+        if len(found) != 1:
+            raise QuorumError(f"the symbol must be one of {', '.join(each.instrument for each in tickers)}")
+        return found[0]
+
+    async def get_klines(
+        self,
+        book: BookId,
+        symbol: Symbol,
+        interval: Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d"] = "1h",
+        limit: Annotated[int, Field(ge=1, le=500)] = 50,
+    ) -> object:
+        """Return the latest candles, oldest first. The first and the last may cover only a part of their interval."""
+        ticker, interval_s = await self.get_ticker(book, symbol), int(interval[:-1]) * UNIT_S[interval[-1]]
+        path = f"{self._path(book)}/candles"
+        columns = await self._api.get(path, instrument=ticker.instrument, interval_s=interval_s, limit=limit)
+        candles = [
+            {"opened_at": time_s * NS_PER_S} | {name: columns[name][n] for name in "open high low close volume".split()}
+            for n, time_s in enumerate(columns["time_s"])
+        ]
+        return {"instrument": ticker.instrument, "is_stale": ticker.is_stale, "candles": candles}
+
+    async def get_orderbook(self, book: BookId, symbol: Symbol) -> object:
+        """Return the best bid and ask with their sizes. Quorum records no deeper levels."""
+        ticker = await self.get_ticker(book, symbol)
+        if ticker.quote is None:
+            raise QuorumError(f"{book} has no current bid and ask of {ticker.instrument}; use get_ticker")
+        return {"instrument": ticker.instrument, "is_stale": ticker.is_stale, "depth": 1, "best": ticker.quote}
+
+    async def get_positions(self, book: BookId) -> object:
+        """Return the open positions, negative if short, and the orders at the venue, such as their stops."""
+        return await self._part(book, "positions", "venue_orders")
+
+    async def get_futures_positions(self, book: BookId) -> object:
+        """Return all positions with their contract multiplier and notional, and the book's leverage."""
+        note = "Quorum does not tell futures from spot, and knows no margin, funding or liquidation price."
+        return await self._part(book, "positions", "leverage") | {"note": note}
+
+    async def get_leverage(self, book: BookId) -> object:
+        """Return gross notional divided by equity, and its limit. Only an operator can change the limit."""
+        note = "This is the book's exposure, not the leverage that is set at the exchange."
+        return await self._part(book, "equity", "leverage", "max_leverage") | {"note": note}
+
+    async def _part(self, book: str, *names: str) -> dict[str, object]:
+        account = await self.get_account(book)
+        return {name: getattr(account, name) for name in ("at", "status", "currency", *names)}
+
+    async def get_order(self, book: BookId, order_id: str) -> Order:
+        """Return what has come of an order. get_account lists the open ones."""
+        return msgspec.convert(await self._api.get(f"{self._path(book)}/orders/{quote(order_id, safe='')}"), Order)
+
+    async def create_order(
+        self,
+        book: BookId,
+        symbol: Symbol,
+        target: Target,
+        reason: Reason,
+        max_quantity: Quantity | None = None,
+        limit_price: Price | None = None,
+        stop_price: Price | None = None,
+        target_price: Price | None = None,
+    ) -> Order:
+        """Propose a trade. Risk may cut or reject it, and then a person must confirm it in the web UI; you cannot.
+
+        `target` is the side to be on. To sell what the book holds, use `flat`, without quantity and prices. `long` and
+        `short` close an opposite position and open a new one; they need `max_quantity`, and `stop_price` unless the
+        book sets its own stops. A position cannot be added to or closed in part. Follow the order with get_order.
+        """
+        if target != "flat" and max_quantity is None:
+            raise QuorumError(f"a {target} position needs max_quantity")
+        body = {
+            "instrument": (await self.get_ticker(book, symbol)).instrument,
+            "target": target,
+            "reason": reason,
+            "max_quantity": max_quantity,
+            "limit_price": limit_price,
+            "stop_price": stop_price,
+            "target_price": target_price,
+        }
+        path = f"{self._path(book)}/orders"
+        return msgspec.convert(await self._api.send("POST", path, {"wait_s": WAIT_S}, body, WAIT_S), Order)
+
+    async def cancel_order(self, book: BookId, order_id: str, reason: Reason) -> Order:
+        """Withdraw your own order, or cancel what is left of its entry. What has filled stays, with its stop.
+
+        If the returned status is unchanged, the book has not answered yet; check with get_order.
+        """
+        path = f"{self._path(book)}/orders/{quote(order_id, safe='')}"
+        answer = await self._api.send("DELETE", path, {"reason": reason, "wait_s": WAIT_S}, work_s=WAIT_S)
+        return msgspec.convert(answer, Order)

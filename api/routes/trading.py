@@ -1,0 +1,169 @@
+"""A book as a venue: its account, candles and manual orders. Every order must pass risk, and a person."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
+from http import HTTPStatus
+from typing import Annotated
+
+from fastapi import APIRouter, Header, HTTPException, Query, Request
+from pydantic import BaseModel, Field
+
+from quorum.api.commanding import Commander, Receipt
+from quorum.api.routes.books import BookId, Opened
+from quorum.api.routes.overview import health_of
+from quorum.api.security.scopes import Caller, needs
+from quorum.api.sources import Sources
+from quorum.api.trading.account import account_of
+from quorum.api.trading.orders import DETAILS, order_of
+from quorum.api.trading.views import Account, Order
+from quorum.api.wire import Json, Served, returns
+from quorum.replay.timeline.market import Candles
+from quorum.replay.timeline.timeline import Timeline
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import NotFoundError, QuorumError
+from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
+from quorum.schemas.events.decisions import Target
+from quorum.schemas.fields import MAX_PRICE, MAX_SIZE
+
+router = APIRouter(prefix="/api/v1/books/{book}", tags=["trading"])
+Price = Annotated[float, Field(gt=0, le=MAX_PRICE, strict=True)]
+Reason = Annotated[str, Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.")]
+Wait = Annotated[float, Query(ge=0, le=300, description="Maximum seconds to wait for the book's answer.")]
+UNANSWERED = {"description": "The request was sent, but the book has not answered yet."}
+
+
+class OrderRequest(BaseModel, extra="forbid"):
+    """The side to be on. A position cannot be added to or closed in part, so `flat` takes no quantity or prices."""
+
+    instrument: str
+    target: Target
+    reason: Reason
+    max_quantity: Annotated[Decimal, Field(gt=0, le=MAX_SIZE)] | None = Field(
+        default=None, description="An entry has the book's order size, but no more than this."
+    )
+    limit_price: Price | None = None
+    stop_price: Price | None = None
+    target_price: Price | None = None
+
+
+@router.get("/account", **returns(Account))
+async def get_account(book: BookId, sources: Served, timeline: Opened) -> Json:
+    """Return the book's money, last prices, positions and open orders."""
+    health = health_of(sources, sources.find(book))
+    return Json(account_of(timeline, book, health.status if health else "finished", health.now if health else None))
+
+
+@router.get("/candles", **returns(Candles))
+async def get_candles(
+    timeline: Opened,
+    instrument: str,
+    interval_s: Annotated[int, Query(ge=1, le=86_400)] = 60,
+    limit: Annotated[int, Query(ge=1, le=1_000)] = 100,
+) -> Json:
+    """Return the candles of the last `limit` intervals before the last price. The newest may be unfinished."""
+    _check_instrument(timeline, instrument)
+    prices, interval_ns = timeline.market.get(instrument), interval_s * NS_PER_S
+    if timeline.is_sampled:
+        raise QuorumError("this run has only samples of its prices; put its archive back to get candles")
+    if not prices:
+        return Json(Candles())
+    if prices.shortest_bar_ns and interval_ns % prices.shortest_bar_ns:
+        raise QuorumError(f"the interval must be a multiple of the book's bars, {prices.shortest_bar_ns // NS_PER_S} s")
+    end = prices.times.item(-1)
+    start = (end // interval_ns - limit) * interval_ns
+    candles = prices.candles(start, end, interval_ns)
+    # A bar that was observed after `start` may belong to the interval before, of which it is only a part.
+    first = max(len(candles.time_s) - limit, sum(each * NS_PER_S < start for each in candles.time_s))
+    return Json(Candles(**{name: getattr(candles, name)[first:] for name in Candles.__struct_fields__}))
+
+
+@router.post("/orders", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(Order))
+async def create_order(
+    request: Request,
+    caller: Caller,
+    sources: Served,
+    book: BookId,
+    timeline: Opened,
+    given: OrderRequest,
+    wait_s: Wait = 10,
+    idempotency_key: Annotated[str, Header(description="A retry with the same key and body is not sent again.")] = "",
+) -> Json:
+    """Propose a trade to a live book. If risk allows it, it waits until a person confirms it in the web UI.
+
+    Needs the scope `propose`, and `risk.manual_trades` in the book. If it is rejected, the status code is 409.
+    """
+    _check_instrument(timeline, given.instrument)
+    commander: Commander = request.app.state.commander
+    fields, until = given.model_dump() | {"needs_confirmation": True}, time.monotonic() + wait_s
+    receipt = await commander.send(caller, book, TradeRequested, fields, wait_s, idempotency_key)
+
+    def current() -> Order:
+        if isinstance(sent := timeline.get(receipt.id, ["control"]), TradeRequested):
+            return order_of(timeline, sent)
+        detail = DETAILS["pending"]
+        return Order(id=receipt.id, instrument=given.instrument, target=given.target, status="pending", detail=detail)
+
+    is_answered = await _await_answer(sources, receipt, lambda: current().status != "pending", until)
+    if (order := current()).status == "rejected":
+        raise HTTPException(HTTPStatus.CONFLICT, order.detail)
+    return Json(order, HTTPStatus.OK if is_answered else HTTPStatus.ACCEPTED)
+
+
+@router.get("/orders/{order:path}", **returns(Order))
+async def get_order(timeline: Opened, order: str) -> Json:
+    """Return what has come of a manual order."""
+    return Json(order_of(timeline, _request(timeline, order)))
+
+
+@router.delete("/orders/{order:path}", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(Order))
+async def cancel_order(
+    request: Request,
+    caller: Caller,
+    sources: Served,
+    book: BookId,
+    timeline: Opened,
+    order: str,
+    reason: Reason,
+    wait_s: Wait = 10,
+) -> Json:
+    """Withdraw an order that awaits confirmation, or cancel what is left of its entry. Stops and exits stay.
+
+    Needs the scope `propose`, and also `operate` if the order is somebody else's.
+    """
+    sent, until = _request(timeline, order), time.monotonic() + wait_s
+    if "operate" not in caller.scopes and not order.startswith(f"{caller.holder}/"):
+        raise HTTPException(HTTPStatus.FORBIDDEN, f"{caller.holder} can cancel only its own orders")
+    commander: Commander = request.app.state.commander
+    receipt = await commander.send(caller, book, TradeWithdrawn, {"request": order, "reason": reason}, wait_s)
+    unchanged = ("pending", "awaiting_confirmation", "working")
+    is_answered = await _await_answer(sources, receipt, lambda: order_of(timeline, sent).status not in unchanged, until)
+    return Json(order_of(timeline, sent), HTTPStatus.OK if is_answered else HTTPStatus.ACCEPTED)
+
+
+async def _await_answer(sources: Sources, receipt: Receipt, is_answered: Callable[[], bool], until: float) -> bool:
+    """Return whether this server has read the book's answer in time. Raises HTTPException for a refused command."""
+    if receipt.status == "refused":
+        raise HTTPException(HTTPStatus.CONFLICT, receipt.detail)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(until - time.monotonic()):
+            while not is_answered():
+                await sources.changed()
+    return is_answered()
+
+
+def _request(timeline: Timeline, id: str) -> TradeRequested:
+    found = timeline.get(id, ["control"])
+    if not isinstance(found, TradeRequested):
+        raise NotFoundError("the book's journal has no manual order with this id; a pending one may still arrive")
+    return found
+
+
+def _check_instrument(timeline: Timeline, instrument: str) -> None:
+    known = [each.id for each in timeline.book.instruments]
+    if instrument not in known:
+        raise NotFoundError(f"the book does not trade this instrument, only {', '.join(known)}")

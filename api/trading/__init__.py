@@ -1,0 +1,1 @@
+"""A book as a trading venue shows it: account, prices and orders, without any outside text."""

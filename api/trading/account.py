@@ -1,0 +1,99 @@
+"""Builds a book's `Account` from its timeline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorum.agents.rules.money import ZERO, exact, to_cent
+from quorum.api.trading.orders import order_of, venue_order
+from quorum.api.trading.views import Account, Order, Position, Quote, Ticker
+from quorum.replay.timeline.state import BookState, InstrumentState
+from quorum.replay.timeline.timeline import Timeline
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.decisions import Target, TradeApproved
+from quorum.schemas.events.market import QuoteTicked
+
+MAX_QUOTE_LAG_NS = 5 * NS_PER_S
+"""A quote that is older than the last price by more than this no longer says where one can trade."""
+MAX_QUOTE_ROWS = 500
+"""Number of the newest market events that are searched for a quote."""
+
+
+def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Account:
+    """Return the account after the newest journal entry. `now` is None for a run."""
+    state, book = timeline.state_at(timeline.last_seq), timeline.book_at(timeline.last_seq)
+    held = {each.instrument: each for each in state.instruments}
+    tickers = [_ticker(timeline, state, rules, held[rules.id], now) for rules in book.instruments]
+    positions = [_position(held[each.instrument], each) for each in tickers if held[each.instrument].quantity]
+    gross = sum((abs(each.notional) for each in positions), ZERO)
+    return Account(
+        book=id,
+        at=state.at,
+        status=status,
+        currency=state.currency,
+        cash=state.cash,
+        equity=state.equity,
+        pnl=state.pnl,
+        pnl_today=state.pnl_today,
+        drawdown_pct=state.drawdown_pct,
+        leverage=float(gross / state.equity) if state.equity > 0 else None,
+        max_leverage=state.changed_limits.get("max_exposure_pct", book.risk.max_exposure_pct) / 100,
+        taker_bps=book.venue.taker_bps,
+        slippage_bps=book.venue.slippage_bps,
+        accepts_orders=book.risk.manual_trades and now is not None,
+        breakers=[each.rule for each in state.breakers],
+        tickers=tickers,
+        positions=positions,
+        venue_orders=[venue_order(timeline, each.order, each.level) for each in state.orders],
+        open_orders=list(_open_orders(timeline, state)),
+    )
+
+
+def _ticker(timeline: Timeline, state: BookState, rules: Instrument, held: InstrumentState, now: int | None) -> Ticker:
+    sides: list[Target] = ["long", "short"] if rules.shortable else ["long"]
+    is_halted = rules.closing or any(each.key in (state.book, rules.id) for each in state.breakers)
+    return Ticker(
+        instrument=rules.id,
+        price=held.price,
+        priced_at=held.priced_at,
+        is_stale=now is None or now - (held.priced_at or 0) > state.max_price_age_ns,
+        quote=_quote(timeline, rules.id, held.priced_at) if held.priced_at else None,
+        lot_size=rules.lot_size,
+        multiplier=rules.multiplier,
+        may_open=[] if is_halted else sides,
+    )
+
+
+def _quote(timeline: Timeline, instrument: str, priced_at: int) -> Quote | None:
+    prices = timeline.market[instrument]
+    for row in range(prices.row_at(timeline.last_seq), -1, -1)[:MAX_QUOTE_ROWS]:
+        event = prices.event(row, timeline.book.name)
+        if priced_at - event.occurred_at > MAX_QUOTE_LAG_NS:
+            break
+        if isinstance(event, QuoteTicked):
+            return Quote(event.bid, event.ask, event.bid_size, event.ask_size, event.occurred_at)
+    return None
+
+
+def _position(held: InstrumentState, ticker: Ticker) -> Position:
+    price = exact(held.price) if held.price else held.average_price or ZERO
+    return Position(
+        instrument=held.instrument,
+        quantity=held.quantity,
+        average_price=held.average_price,
+        multiplier=ticker.multiplier,
+        notional=to_cent(held.quantity * price * ticker.multiplier),
+        unrealised_pnl=held.unrealised_pnl,
+        is_stale=ticker.is_stale,
+    )
+
+
+def _open_orders(timeline: Timeline, state: BookState) -> Iterator[Order]:
+    """Yield the manual requests that wait for a person, or whose entry or exit is working."""
+    approvals = (timeline.get(each.order.approval) for each in state.orders if each.order.role in ("entry", "exit"))
+    ids = {each.request for each in approvals if isinstance(each, TradeApproved)}
+    for id in sorted(ids.union(each.request for each in state.confirmations)):
+        if isinstance(request := timeline.get(id, ["control"]), TradeRequested):
+            yield order_of(timeline, request)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right, insort
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from operator import attrgetter, itemgetter
@@ -35,6 +35,7 @@ from quorum.schemas.topics import TOPIC_OF
 E = TypeVar("E", bound=Event)
 CHECKPOINT_EVENTS = 256
 """Number of events between checkpoints, and so the most that `state_at` applies."""
+RECENT_HEADS = 16
 BULKY = (
     *(TweetPosted, NewsPublished, NewsVetted, NewsDiscarded, NewsFlagged),
     *(VerdictRequested, VerdictGiven, VerdictFailed, PositionPredicted),
@@ -80,6 +81,8 @@ class Timeline:
         self._refused: set[str] = set()
         self._clock_seqs, self._clock_times = array("q"), array("q")
         self._checkpoints = [(0, Projection(book, self.market))]
+        self._heads: deque[tuple[int, Projection]] = deque(maxlen=RECENT_HEADS)
+        """Checkpoints at the latest values of `last_seq`, which every open page of a live book asks for."""
 
     def add(self, events: Iterable[Event]) -> None:
         """Add events other than market data. Clock ticks must come in order."""
@@ -110,16 +113,21 @@ class Timeline:
         """Append market data with its journal positions."""
         self.market.extend(frame, seqs, self.book.features.bar_s * NS_PER_S)
         self._drop_checkpoints(seqs.item(0))
+        while self._heads and self.time_at(self._heads[-1][0]) >= self.time_at(seqs.item(0)):
+            self._heads.pop()  # prices of the same instant count together for the highest equity
 
     def _drop_checkpoints(self, seq: int) -> None:
         while len(self._checkpoints) > 1 and self._checkpoints[-1][0] >= seq:
             self._checkpoints.pop()
+        while self._heads and self._heads[-1][0] >= seq:
+            self._heads.pop()
 
     def forget_before(self, seq: int) -> None:
         """Free the market data and the bulky events before a journal entry. Later states stay as they are."""
         first = self._project(seq)
         first.state(seq, self.time_at(seq), self._clock_at(seq))
         self._checkpoints, self.first_seq = [(seq, first)], seq
+        self._heads.clear()
         for prices in self.market.values():
             prices.forget_before(seq)
         old = bisect_left(self._clock_seqs, seq)
@@ -218,7 +226,9 @@ class Timeline:
         """Apply the events up to a journal entry to the nearest checkpoint, and leave new checkpoints on the way."""
         nearest = max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)
         done, checkpoint = self._checkpoints[nearest]
-        projection, applied = checkpoint.copy(), 0
+        head = next((each for each in reversed(self._heads) if done < each[0] <= seq), (done, checkpoint))
+        applied = len(self.between(done + 1, head[0], Event))
+        done, projection = head[0], head[1].copy()
         for event in self.between(done + 1, seq, Event):
             if applied >= CHECKPOINT_EVENTS and event.seq > done > self._checkpoints[-1][0]:
                 projection.track_peak(done)
@@ -227,4 +237,7 @@ class Timeline:
             if not self.is_refused(event):
                 projection.apply(event)
             done, applied = event.seq, applied + 1
+        if seq == self.last_seq > (self._heads or self._checkpoints)[-1][0]:
+            projection.track_peak(seq)
+            self._heads.append((seq, projection.copy()))
         return projection

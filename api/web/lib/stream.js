@@ -5,6 +5,7 @@ import { apiUrl } from "./api.js";
 
 const NAME = "quorum-stream";
 const RETRY_MS = 2000;
+const PRICES_EVERY_NS = 500e6; // a decision is a change at once, mere ticks twice a second
 
 /** Call `listener` with the ids of the books that changed. Plain HTTP to another machine has no locks, and no stream. */
 export function onChange(listener) {
@@ -13,7 +14,8 @@ export function onChange(listener) {
 
   function receive({ data }) {
     const before = revisions;
-    revisions = new Map(JSON.parse(data).books.map(({ id, revision }) => [id, revision]));
+    const { books } = JSON.parse(data);
+    revisions = new Map(books.map(({ id, revision, now }) => [id, `${revision} ${Math.floor(now / PRICES_EVERY_NS)}`]));
     const changed = [...revisions.keys()].filter((id) => revisions.get(id) !== before.get(id));
     if (changed.length) listener(changed);
   }

@@ -71,6 +71,20 @@ def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: 
         assert timeline.state_at(entry.seq) == expected.state_at(entry.seq)
 
 
+def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 10**9)
+    run = run_of(seed)
+    watched, unwatched = empty(run), empty(run)
+    for entry, answers in zip(run.journal, run.answers, strict=True):
+        for timeline in (watched, unwatched):
+            add_events(timeline, [entry, *answers])
+        watched.last_seq = entry.seq
+        state = watched.state_at(entry.seq)
+        if entry.seq % 50 == 0:
+            assert state == unwatched.state_at(entry.seq)
+            assert watched.state_at(entry.seq - 5) == unwatched.state_at(entry.seq - 5)
+
+
 def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
     timeline, expected = filled(run_of(seed)), filled(run_of(seed))
     timeline.forget_before(timeline.last_seq // 2)

@@ -19,7 +19,7 @@ def register(app: typer.Typer) -> None:
 @commands.command(
     epilog="\b\nExamples:\n"
     "  quorum project postgres postgresql://quorum@localhost/trading\n"
-    "  quorum project postgres dbname=trading runs/demo"
+    "  quorum project postgres dbname=trading out/demo/run"
 )
 def postgres(
     dsn: Annotated[

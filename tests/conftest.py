@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 SLOW = {
-    *("benchmarks", "deploy", "fuzz", "integration", "simulation"),
+    *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation"),
     *("cli/test_bucket.py", "cli/test_record.py", "cli/test_sql.py"),
     *("connectors/backfill", "connectors/lake", "connectors/query", "connectors/feeds/test_contract.py"),
     *("replay/test_bucket.py", "replay/test_recording.py", "replay/test_tampering.py"),
@@ -131,9 +131,12 @@ def s3_client(url: str, **options: Any) -> Any:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print how many tests were skipped for missing data, so that a green run is not mistaken for a full one."""
+    """Print how many tests were skipped for missing data or a missing browser, so that no one overlooks it."""
     reports = terminalreporter.getreports("skipped")
     reasons = [report.longrepr[2] for report in reports if isinstance(report.longrepr, tuple)]
+    if count := sum("no browser: " in reason for reason in reasons):
+        terminalreporter.section("browser")
+        terminalreporter.write_line(f"TESTS SKIPPED BECAUSE CHROMIUM IS NOT INSTALLED: {count}")
     missed = [reason for reason in reasons if MISSING_DATA in reason]
     if missed:
         terminalreporter.section("real data")

@@ -6,9 +6,9 @@ const SVG_TAGS = new Set(["svg", "line", "circle", "text"]);
 const SET_BY_READER = { details: "open", input: "value" };
 const propertiesOf = new WeakMap();
 
-/** Return the text with each invisible character spelled out, such as ‹U+202E›. */
+/** Return the text with each invisible character spelled out, such as [U+202E]. */
 export function visible(text) {
-  const spell = (character) => `‹U+${character.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}›`;
+  const spell = (character) => `[U+${character.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}]`;
   return String(text).replaceAll("\r\n", "\n").replace(INVISIBLE, spell);
 }
 

@@ -2,8 +2,9 @@
 
 const WRITE_AFTER_MS = 150; // browsers refuse to rewrite the URL as often as a slider moves
 
-let route = parse(location.hash);
-let unwritten = null;
+let written = location.hash;
+let route = parse(written);
+let timer = null;
 let render = () => {};
 
 function parse(hash) {
@@ -27,25 +28,34 @@ export const refresh = () => render();
 
 /** Change parameters as a step that Back undoes. */
 export function go(changes) {
+  write();
   location.hash = urlWith(changes);
 }
 
 /** Change parameters without adding to the browser's history. */
 export function adjust(changes) {
   route = parse(urlWith(changes));
-  const before = location.hash;
-  clearTimeout(unwritten);
-  unwritten = setTimeout(() => location.hash === before && history.replaceState(null, "", url(route)), WRITE_AFTER_MS);
+  clearTimeout(timer);
+  timer = setTimeout(write, WRITE_AFTER_MS);
   return render();
+}
+
+/** Put the route into the address bar, unless the browser has gone elsewhere and is about to say so. */
+function write() {
+  if (location.hash !== written) return;
+  history.replaceState(null, "", url(route));
+  written = location.hash;
 }
 
 /** Call `listener` now and whenever the page has to be rendered again. */
 export function startRouting(listener) {
   render = listener;
-  addEventListener("hashchange", () => {
-    clearTimeout(unwritten);
-    route = parse(location.hash);
+  const read = () => {
+    written = location.hash;
+    route = parse(written);
     render();
-  });
-  render();
+  };
+  addEventListener("hashchange", read);
+  addEventListener("click", write, true); // a link to what the address bar still shows would do nothing
+  read();
 }

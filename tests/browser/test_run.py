@@ -1,0 +1,207 @@
+"""Every page on a finished run. What a page shows is compared with the run's files or the API."""
+
+from __future__ import annotations
+
+import json
+import re
+from decimal import ROUND_HALF_UP, Decimal
+from pathlib import Path
+
+import httpx2
+import pytest
+from playwright.sync_api import Error, Page, expect
+
+from quorum.replay.rundir import RunDir
+from quorum.schemas.events.execution import OrderFilled
+from tests.api.serving import Server
+from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, tile, visit, wait_until_drawn
+
+
+@pytest.fixture
+def page(tab: Page, server: Server) -> Page:
+    server.log_in(tab)
+    return tab
+
+
+@pytest.fixture(scope="module")
+def fill(run: Path) -> OrderFilled:
+    """The fill that opens the first position."""
+    return next(iter(RunDir(run).events("journal", OrderFilled)))
+
+
+def money(value: object) -> str:
+    return f"{Decimal(str(value)).quantize(Decimal('0.01'), ROUND_HALF_UP):,}"
+
+
+def test_books_shows_and_finds_a_run(page: Page, run: Path) -> None:
+    summary = json.loads((run / "summary.json").read_bytes())
+    expect(tile(card(page, "run demo"), "Final equity")).to_have_text(money(summary["end_equity"]))
+    assert_accessible(page)
+    page.get_by_label("Find").press_sequentially("eth/usd")
+    expect(page.get_by_text("No book matches.")).to_be_visible()
+    expect(page.get_by_label("Find")).to_have_value("eth/usd")
+    page.get_by_label("Find").fill("btc")
+    page.get_by_role("link", name="demo").click()
+    expect(tile(page, "Equity")).to_have_text(money(summary["end_equity"]))
+    expect(page.get_by_role("heading", level=1)).to_be_focused()
+    expect(page.get_by_role("button", name="Kill")).to_have_count(0)
+
+
+def test_the_slider_shows_a_moment_that_survives_a_reload(
+    page: Page, client: httpx2.Client, book: str, fill: OrderFilled
+) -> None:
+    visit(page, "book")
+    page.get_by_role("slider").fill("1")
+    expect(card(page, "Positions and orders")).to_contain_text("FLAT")
+    (obstacles,) = client.get(f"/api/v1/books/{book}/why-not?seq=1").json()["instruments"].values()
+    expect(card(page, "Why no new trade").get_by_role("listitem")).to_contain_text([x["sentence"] for x in obstacles])
+    page.get_by_role("slider").fill(str(fill.seq))
+    expect(page).to_have_url(re.compile(f"seq={fill.seq}$"))
+    press(page, "Dark theme")
+    page.reload()
+    state = client.get(f"/api/v1/books/{book}/state?seq={fill.seq}").json()["state"]
+    expect(tile(page, "Equity")).to_have_text(money(state["equity"]))
+    expect(page.locator("html")).to_have_attribute("data-theme", "dark")
+    expect(card(page, "Moment")).to_contain_text("Past")
+    orders = card(page, "Positions and orders").locator("tbody tr")
+    expect(orders).to_contain_text([money(each["level"]) for each in state["orders"]])
+    expect(card(page, "Votes")).to_contain_text("vader")
+
+
+def test_keys_step_through_the_decisions(page: Page, client: httpx2.Client, book: str) -> None:
+    entries = client.get(f"/api/v1/books/{book}/events?after=1&group=decisions").json()["entries"]
+    sentences = {each["event"]["seq"]: each["sentence"] for each in entries}
+    second, third = list(sentences)[1:3]
+    visit(page, "book", seq=1)
+    page.keyboard.type("kkk")
+    expect(card(page, "Moment")).to_contain_text(f"entry {third:,} of")
+    expect(page.get_by_role("status")).to_contain_text(sentences[third])
+    assert_accessible(page)
+    press(page, "Previous decision")
+    expect(card(page, "Moment")).to_contain_text(f"entry {second:,} of")
+    page.keyboard.press("l")
+    expect(card(page, "Moment")).not_to_contain_text("Past")
+
+
+def test_why_leads_from_a_fill_to_the_texts_and_prices(page: Page, fill: OrderFilled) -> None:
+    visit(page, "book", seq=fill.seq + 50)
+    link, why = card(page, "Log").get_by_role("link", name="Order filled").last, page.get_by_role("dialog", name="Why")
+    link.click()
+    chain = "Order filled,Order requested,Trade approved,Trade proposed,Consensus reached,Verdict given,Verdict req"
+    expect(why.get_by_role("heading", level=3)).to_contain_text([*chain.split(","), re.compile("Tweet|News")])
+    why.get_by_text("Prompt as a language model reads it").click()
+    expect(why.get_by_text("You vote on one instrument")).to_be_visible()
+    assert_accessible(page)
+    page.keyboard.press("Escape")
+    expect(link).to_be_focused()
+    link.press("Enter")
+    why.get_by_role("link", name="Bar closed").last.click()
+    expect(why.get_by_role("heading", level=3).first).to_have_text("Bar closed")
+    page.go_back()
+    expect(why.get_by_role("heading", level=3).first).to_have_text("Order filled")
+    why.get_by_role("link", name="Go to this moment").click()
+    expect(card(page, "At this moment")).to_contain_text(money(fill.price))
+
+
+def test_a_click_on_the_chart_explains_a_marker_or_goes_to_that_time(page: Page, fill: OrderFilled) -> None:
+    visit(page, "book")
+    page.locator("time-chart").click(position={"x": 400, "y": 400})
+    expect(card(page, "Moment")).to_contain_text("Past2024-01-04")
+    visit(page, "books")
+    visit(page, "book", seq=fill.seq)
+    press(page, "Hour")
+    wait_until_drawn(page)
+    middle_of_marker = """(canvas, rgba) => {
+        const { data, width } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+        const pixels = new Uint32Array(data.buffer), [colour] = new Uint32Array(new Uint8Array(rgba).buffer);
+        const first = pixels.indexOf(colour);
+        return { x: first % width, y: Math.floor(first / width) + 3 };
+    }"""
+    colour = list(bytes.fromhex({"buy": "0b5fadff", "sell": "8a3f96ff"}[fill.side]))
+    page.locator("time-chart").click(position=page.locator("canvas").first.evaluate(middle_of_marker, colour))
+    expect(page.get_by_role("dialog").get_by_role("listitem").first).to_contain_text(money(fill.price))
+
+
+def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, book: str) -> None:
+    options = client.get(f"/api/v1/books/{book}/models").json()["options"]
+    wanted = {"symbol": options["symbols"][0], "timeframe": options["timeframes"][-1]}
+    scores = client.get(f"/api/v1/books/{book}/models", params=wanted).json()
+    first = next(each for each in scores["models"] if each["accuracy"])
+    visit(page, "models")
+    for label, value in wanted.items():
+        page.get_by_role("combobox", name=label).select_option(value)
+    expect(card(page, "Accuracy")).to_contain_text(" ".join(scores["notes"]))
+    row = card(page, "Accuracy").get_by_role("row", name=first["model"])
+    expect(row.get_by_role("cell").nth(4)).to_have_text(f"{first['accuracy']['predictions']:,}")
+    row.get_by_role("link").click()
+    expect(card(page, f"Calibration of {first['model']}")).to_contain_text("Brier score")
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Export CSV").click()
+    assert download.value.path().read_bytes() == client.get(f"/api/v1/books/{book}/models.csv", params=wanted).content
+    assert_accessible(page)
+
+
+def test_a_what_if_opens_its_comparison(page: Page, complaints: list[str]) -> None:
+    complaints.append("400")
+    visit(page, "what-if")
+    page.get_by_label("max_position_pct").fill("-1")
+    page.get_by_role("combobox", name="Trade by").select_option("none")
+    page.get_by_role("checkbox", name="textblob").uncheck()
+    with page.expect_request(lambda request: request.method == "POST") as sent:
+        press(page, "Replay and compare")
+    change = {"settings": {"risk.max_position_pct": -1}, "models": ["vader", "trend"], "rule": "none"}
+    assert sent.value.post_data_json == change
+    expect(page.locator("form").get_by_role("alert")).to_contain_text("max_position_pct")
+    assert_accessible(page)
+    press(page, "Reset")
+    expect(page.get_by_label("max_position_pct")).to_have_value("25")
+    page.get_by_label("max_position_pct").clear()
+    page.get_by_label("max_position_pct").press_sequentially("2.05")
+    press(page, "Replay and compare")
+    expect(card(page, "Settings that differ").locator("tbody tr")).to_have_text(["risk.max_position_pct25.02.05"])
+    expect(card(page, "What came of it")).to_contain_text("Order filled")
+    assert_accessible(page)
+    press(page, "Later")
+    expect(card(page, "Decisions that differ")).to_contain_text("16 to 30")
+    card(page, "First difference").get_by_role("link", name="Why in B").click()
+    expect(page.get_by_role("group", name="Reductions")).to_contain_text("max_position_pct 2.05")
+
+
+def test_the_inbox_of_a_run_has_its_alerts_and_coverage(page: Page) -> None:
+    visit(page, "inbox")
+    expect(card(page, "Data coverage")).to_contain_text("10,080 prices")
+    assert_accessible(page)
+    card(page, "Latest alerts").get_by_role("link").first.click()
+    expect(page.get_by_role("dialog")).to_contain_text("Alert raised")
+
+
+def test_a_name_cannot_become_markup(tab: Page, server: Server, complaints: list[str]) -> None:
+    complaints += ["404", "TrustedHTML"]
+    books = server.client().get("/api/v1/books").json()
+    books["runs"][0]["name"] = HOSTILE
+    books["runs"][0]["summary"] |= {"caveats": [HOSTILE], "instruments": [HOSTILE], "currency": HOSTILE}
+    tab.route("**/api/v1/books", lambda route: route.fulfill(json=books))
+    server.log_in(tab)
+    expect(card(tab, "run demo").get_by_text(DEFUSED)).to_have_count(5)
+    visit(tab, "book", book="<img src=x>")
+    expect(tab.get_by_role("main").get_by_role("alert")).to_contain_text("<img src=x>")
+    with pytest.raises(Error, match="TrustedHTML"):
+        tab.evaluate("document.body.innerHTML = '<b>'")
+    tab.unroute_all(behavior="ignoreErrors")
+
+
+def test_a_page_says_when_it_has_lost_its_server_or_its_login(page: Page, complaints: list[str]) -> None:
+    complaints += ["net::ERR", "401"]
+    visit(page, "book")
+    banner = page.locator("#trouble")
+    page.context.set_offline(True)
+    expect(banner).to_contain_text("The server does not answer. This page has not been updated since")
+    expect(page).to_have_title(re.compile("^Offline"))
+    page.get_by_role("slider").fill("7")
+    page.context.set_offline(False)
+    expect(banner).to_be_empty()
+    expect(card(page, "Moment")).to_contain_text("entry 7 of")
+    other = page.context.new_page()
+    other.goto(page.url)
+    press(other, "Log out")
+    expect(banner).to_contain_text("You are logged out")

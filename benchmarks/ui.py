@@ -104,7 +104,9 @@ def _prepare(server: Server) -> None:
 
 def _main() -> None:
     parser = argparse.ArgumentParser(description="Time first paint and each kind of click in the web UI.")
-    parser.add_argument("--run", type=Path, metavar="FOLDER", help="a run of `quorum demo`; default: a new one of a year")
+    parser.add_argument(
+        "--run", type=Path, metavar="FOLDER", help="a run of `quorum demo`; default: a new one of a year"
+    )
     parser.add_argument("--rounds", type=int, default=20, help="rounds after the first (default: %(default)s)")
     arguments = parser.parse_args()
     with TemporaryDirectory() as folder:

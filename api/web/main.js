@@ -100,10 +100,9 @@ const follow = coalesced(async () => {
 
 /** Notice a lost server, and a book that has gone silent: neither sends a message. */
 const check = coalesced(async () => {
-  const wasLost = server.isLost;
-  await checkServer();
+  const isBack = await checkServer();
   const { book } = current();
-  if (!server.isLost && (wasLost || !book || isLive(book))) follow();
+  if (!server.isLost && (isBack || !book || isLive(book))) follow();
 });
 
 await checkServer();

@@ -29,7 +29,7 @@ def chromium() -> Iterator[Browser]:
 
 
 def new_page(browser: Browser) -> Page:
-    context = browser.new_context(viewport=DESKTOP)
+    context = browser.new_context(viewport=DESKTOP, timezone_id="Asia/Tokyo")  # pages must show UTC anyway
     context.set_default_timeout(PATIENCE_MS)
     return context.new_page()
 

@@ -18,6 +18,7 @@ from tests.agents.builders import BTC, make_book
 BOOK = make_book(
     name="btc",
     models=0,
+    breakers={"max_drawdown_pct": 20},
     text={"keys": ["BTC"], "defences": "strict"},
     risk={"manual_trades": True, "max_price_age_s": 3_600, "confirm_within_s": 3_600},
 )

@@ -15,6 +15,7 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events import control
 from quorum.streams.journal import sequencer
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.ops.changes import request_changes
 from tests.api.serving import Server, serving
 from tests.browser.browsing import DEFUSED, HOSTILE, MARKUP, assert_accessible, card, press, tile, visit
 from tests.browser.conftest import browser, complaints, tab
@@ -44,7 +45,8 @@ def page(tab: Page, server: Server) -> Iterator[Page]:
 
 def let_commands_wait(page: Page, wait_s: float) -> None:
     page.route(
-        "**/commands", lambda route: route.continue_(post_data={**(route.request.post_data_json or {}), "wait_s": wait_s})
+        "**/commands",
+        lambda route: route.continue_(post_data={**(route.request.post_data_json or {}), "wait_s": wait_s}),
     )
 
 
@@ -184,6 +186,7 @@ def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, 
         server.log_in(tab)
         book, dialog = card(tab, "live btc"), tab.get_by_role("dialog")
         with sequencing(kafka, BOOK), deciding(kafka, BOOK):
+            request_changes(kafka, [BOOK], "test")
             expect(book).to_be_visible()
         expect(book.get_by_role("alert")).to_contain_text("out of date")
         let_commands_wait(tab, 0)

@@ -14,7 +14,7 @@ export function visible(text) {
 
 /**
  * Build an element: `h("a.button", { href }, "Open")`. Children that are null, false or "" are left out.
- * Options are attributes, except handlers (`onclick`), properties (`".value"`) and `key`, which identifies it to `patch`.
+ * Options are attributes, except handlers (`onclick`), properties (`".value"`) and `key`, its identity for `patch`.
  */
 export function h(selector, ...children) {
   const [tag, ...classes] = selector.split(".");

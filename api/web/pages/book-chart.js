@@ -51,8 +51,8 @@ export async function chartCard({ book, instrument, span = "all" }, moment, isPa
 function period(spanS, { state, first_at, last_at }) {
   if (!spanS) return {};
   const quarter = (spanS / 4) * format.NS_PER_S;
-  const centred = Math.max(Math.round(state.at / quarter) + 2, Math.floor(first_at / quarter) + 4);
-  const end = BigInt(Math.min(centred, Math.ceil(last_at / quarter)));
+  const ahead = Math.max(Math.round(state.at / quarter) + 1, Math.floor(first_at / quarter) + 4);
+  const end = BigInt(Math.min(ahead, Math.ceil(last_at / quarter)));
   return { start: end > 4n ? (end - 4n) * BigInt(quarter) : 0, end: end * BigInt(quarter) };
 }
 
@@ -64,14 +64,15 @@ function plot({ instrument, interval_s, candles, markers, levels, equity }) {
     colour: "hold",
     points: time_s.map((time, i) => ({ time, open: open[i], high: high[i], low: low[i], close: close[i] })),
     markers: markers.map((each) => ({ time: each.time_s, id: each.event, size, ...(MARKERS[each.kind] ?? HALT) })),
-    levels: levels?.map(({ order, role, price, start_s, end_s }) =>
-      ({ id: order, from: start_s, to: end_s ?? time_s.at(-1), price: Number(price), colour: LEVEL_COLOURS[role] ?? "book" })),
+    levels: levels?.map(({ order, role, price, start_s, end_s }) => ({
+      id: order, from: start_s, to: end_s ?? time_s.at(-1), price: Number(price), colour: LEVEL_COLOURS[role] ?? "book",
+    })),
   };
   const curve = { kind: "line", colour: "book", points: points(equity.time_s, equity.equity) };
   const falls = { kind: "depth", colour: "loss", points: points(equity.time_s, equity.drawdown_pct.map((x) => -x)) };
   return [
     { title: `${instrument} · ${format.duration(interval_s)}`, height: 7, format: format.price, series: [prices] },
     { title: "Equity", height: 2.5, format: format.fixed, series: [curve] },
-    { title: "Drawdown", height: 2, format: format.percent, series: [falls] },
+    { title: "Drawdown from the highest mark", height: 2, format: format.percent, series: [falls] },
   ];
 }

@@ -4,7 +4,7 @@ import { bookPath, get } from "../lib/api.js";
 import { announce, h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, current } from "../lib/route.js";
-import { button } from "../parts/basics.js";
+import { button, field } from "../parts/basics.js";
 import { showLost } from "../parts/frame.js";
 
 const KEYS = {
@@ -12,6 +12,8 @@ const KEYS = {
   k: () => step("next_decision"),
   l: () => adjust({ seq: null }),
 };
+const LIVE_WORDS = { newest: "Latest", below: "following the book", ago: "ago", button: "Now" };
+const RUN_WORDS = { newest: "End", below: "of the run", ago: "before the end", button: "End" };
 let stepping = Promise.resolve();
 
 export function slider(moment, isPast) {
@@ -21,11 +23,11 @@ export function slider(moment, isPast) {
   const place = `entry ${format.count(state.seq)} of ${format.count(last_seq)}`;
   const keyed = (key, label, text) =>
     button([text, h("kbd", key.toUpperCase())], KEYS[key], { "aria-label": label, "aria-keyshortcuts": key });
-  const end = health ? "Now" : "End";
+  const words = health ? LIVE_WORDS : RUN_WORDS;
   return h("section.slider", { "aria-label": "Moment", ".moment": moment },
     h("div.when",
-      h("p", h("b.tense", isPast ? "Past" : health ? "Latest" : "End"), h("time", at)),
-      h("p.caption", isPast ? `${ago} ${health ? "ago" : "before the end"}` : health ? "following the book" : "of the run"),
+      h("p", h("b.tense", isPast ? "Past" : words.newest), h("time", at)),
+      h("p.caption", isPast ? `${ago} ${words.ago}` : words.below),
     ),
     h("div.track",
       h("input", {
@@ -39,8 +41,22 @@ export function slider(moment, isPast) {
     h("div.controls",
       keyed("j", "Previous decision", "‹ Decision"),
       keyed("k", "Next decision", "Decision ›"),
-      keyed("l", end, end),
+      keyed("l", words.button, words.button),
     ),
+  );
+}
+
+/** Build the form that jumps to a time. */
+export function timeForm({ id, state }) {
+  function onsubmit(event) {
+    event.preventDefault();
+    moveTo(event.target.elements.at.valueAsNumber / 1000);
+  }
+  const value = format.time(state.at).slice(0, 16);
+  const limits = { required: true, min: "1970-01-01 00:00", max: "2099-12-31 23:59" };
+  return h("form.controls", { key: id, onsubmit },
+    field("Jump to (UTC)", h("input", { type: "datetime-local", name: "at", value, ...limits })),
+    h("button", "Go"),
   );
 }
 

@@ -31,10 +31,13 @@ function position(held, orders) {
       "Unrealized PnL": isOpen && gain(held.unrealised_pnl),
     }),
     orders.length > 0 && table(`Working orders in ${held.instrument}`, orders, {
-      "Working order": ({ order, is_accepted, is_canceling }) =>
-        [whyLink(order, format.words(order.role)), " ", is_canceling ? badge("canceling") : !is_accepted && badge("sent")],
+      Order: ({ order, is_accepted, is_canceling }) => [
+        whyLink(order, format.words(order.role)), " ",
+        is_canceling ? badge("canceling") : !is_accepted && badge("requested"),
+      ],
       Side: ({ order }) => side(order.side),
-      Quantity: ({ order, filled }) => [format.exact(order.quantity), filled > 0 && caption(format.exact(filled), " filled")],
+      Quantity: ({ order, filled }) =>
+        [format.exact(order.quantity), filled > 0 && caption(format.exact(filled), " filled")],
       Price: ({ order, level }) => (order.order_type === "market" ? "market" : format.price(level)),
     }),
   );
@@ -46,8 +49,8 @@ export function pendingCard({ confirmations, questions, flagged }) {
   const items = [
     ...confirmations.map((each) =>
       item(each, "Trade", `to ${each.side} ${each.quantity} ${each.instrument} waits for a person`, each.expires_at)),
-    ...questions.map((each) =>
-      item(each.request, "Question", `on ${each.instrument} waits for ${each.waiting_for.join(", ")}`, each.deadline_at)),
+    ...questions.map(({ request, instrument, waiting_for, deadline_at }) =>
+      item(request, "Question", `on ${instrument} waits for ${waiting_for.join(", ")}`, deadline_at)),
     ...flagged.map((each) => item(each, "Text", ["from ", name(each.source), " is withheld"], each.expires_at)),
   ];
   return card("Pending",

@@ -9,7 +9,7 @@ import { eventList } from "../parts/events.js";
 import { server } from "../parts/frame.js";
 import { bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, statusBadge } from "../parts/glance.js";
 import { chartCard } from "./book-chart.js";
-import { slider } from "./book-slider.js";
+import { slider, timeForm } from "./book-slider.js";
 import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
 
 const GROUPS = ["decisions", "orders", "votes", "texts", "all"].map((group) => [group, format.words(group)]);
@@ -32,6 +32,7 @@ export async function bookPage(route) {
   return [
     heading([name(bookName(book)), health ? [badge("live", "info"), statusBadge(health.status)] : badge("run")], period,
       others.length > 1 && bookPicker("Book", bookChoices(others)),
+      timeForm(moment),
       health && haltButtons(book, health),
     ),
     health && healthAlarm(health),

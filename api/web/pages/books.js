@@ -50,15 +50,15 @@ function liveBook({ id, state, health }) {
 
 function finishedRun({ id, name: book, summary }) {
   if (!summary) return bookCard(id, badge("incomplete", "bad"), "This run has no results: it did not complete.");
-  const { metrics, instruments, start, end, currency } = summary;
+  const { metrics, instruments, start, end, days, currency } = summary;
   const about = [name(book), " · ", name(instruments.join(", ")), ` · ${start.slice(0, 10)} to ${end.slice(0, 10)}`];
   const links = Object.entries({ book: "Timeline", models: "Models", "what-if": "What if" })
     .map(([page, label]) => h("a.button", { href: url({ page, book: id }) }, label));
   return bookCard(id, badge("run"), about, links,
-    caveats(summary.interrupted && "The run was interrupted; its figures cover only the part that ran.", summary.caveats),
+    caveats(summary.interrupted && "The run was interrupted, so its figures are partial.", summary.caveats),
     tiles(
       tile("Final equity", format.fixed(summary.end_equity), `${currency}, from ${format.count(summary.start_equity)}`),
-      tile("Return", gain(metrics.total_return_pct, format.signedPercent), `in ${format.duration(summary.days * 86400)}`),
+      tile("Return", gain(metrics.total_return_pct, format.signedPercent), `in ${format.duration(days * 86400)}`),
       tile("Max drawdown", format.percent(metrics.max_drawdown_pct)),
       tile("Sharpe ratio", format.fixed(metrics.sharpe), `± ${format.fixed(metrics.sharpe_standard_error)} std. error`),
       tile("Trades", format.count(metrics.trades), metrics.trades > 0 && `${format.percent(metrics.win_rate_pct)} won`),

@@ -4,7 +4,9 @@ import { bookName, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, go, url } from "../lib/route.js";
-import { button, caption, card, caveats, empty, heading, legend, select, table, tile, tiles, time } from "../parts/basics.js";
+import {
+  button, caption, card, caveats, empty, heading, legend, name, select, table, tile, tiles, time,
+} from "../parts/basics.js";
 import { chart } from "../parts/chart.js";
 import { whyLink } from "../parts/events.js";
 import { server } from "../parts/frame.js";
@@ -15,41 +17,53 @@ const CHART_STEPS = 800;
 const HEADLINE = ["total_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades", "fees_paid"];
 
 export async function comparePage({ book: a, b = server.runs.find(({ id }) => id !== a)?.id, offset = 0 }) {
-  const whatIf = (label) => h("a.button", { href: url({ page: "what-if", book: a }) }, label);
-  if (!b) return [heading("Compare", "A comparison needs two finished runs."), a && h("p", whatIf("Make one with a what-if"))];
+  const whatIf = a && h("a.button", { href: url({ page: "what-if", book: a }) }, "Try a change");
+  if (!b) return heading("Compare", "A comparison needs two finished runs. A what-if makes a second one.", whatIf);
   const comparison = await recent("/compare", { a, b, limit: PAGE });
   const { decisions } = offset > 0 ? await recent("/compare", { a, b, offset, limit: PAGE }) : comparison;
-  const { first, consequences, metrics, settings } = comparison;
+  const { first, consequences, metrics, settings, differing_events, equal_events } = comparison;
   const list = (differences) => h("ol.items", differences.map((each) => difference(each, a, b)));
   return [
     heading("Compare",
-      `Aligned by cause: ${format.count(comparison.differing_events)} events differ, ${format.count(comparison.equal_events)} are equal`,
+      `Aligned by cause: ${format.count(differing_events)} events differ, ${format.count(equal_events)} are equal`,
       select("Run A", bookChoices(server.runs), a, (id) => go({ book: id, b, offset: null })),
       select("Run B", bookChoices(server.runs), b, (id) => go({ b: id, offset: null })),
-      whatIf("Try a change"),
+      whatIf,
     ),
     caveats(comparison.caveats),
     tiles(HEADLINE.map((wanted) => metrics.find(({ metric }) => metric === wanted)).map((each) =>
       tile(labelOf(each), valueOf(each, each.b), `in B; ${valueOf(each, each.a)} in A`))),
     h("div.columns",
       h("div.stack",
-        card(["Equity", legend(["—", "hold", `A: ${bookName(a)}`], ["—", "book", `B: ${bookName(b)}`], ["●", "past", "First difference"])],
-          chart({ label: "Equity of both runs. The table of metrics has their figures.", data: comparison, plot }),
-        ),
+        equityCard(comparison, a, b),
         card("First difference", first ? list([first]) : empty("No event differs.")),
         consequences.length > 0 && card("What came of it", list(consequences)),
-        decisions.length > 0 && card(["Decisions that differ", pager(Number(offset), comparison.differing_decisions)], list(decisions)),
+        decisions.length > 0 &&
+          card(["Decisions that differ", pager(Number(offset), comparison.differing_decisions)], list(decisions)),
       ),
-      h("div.stack",
-        card("Settings that differ", settings.length
-          ? table("Settings", settings, { Setting: (row) => h("code", row.setting), A: (row) => row.a, B: (row) => h("b", row.b) })
-          : empty("The books have the same settings.")),
-        card("Metrics", table("Both runs", metrics, {
-          Metric: labelOf, A: (row) => valueOf(row, row.a), B: (row) => h(row.difference ? "b" : "span", valueOf(row, row.b)),
-        })),
-      ),
+      h("div.stack", settingsCard(settings), metricsCard(metrics)),
     ),
   ];
+}
+
+function equityCard(comparison, a, b) {
+  const runs = [["—", "hold", `A: ${bookName(a)}`], ["—", "book", `B: ${bookName(b)}`]];
+  return card(["Equity", legend(...runs, ["●", "past", "First difference"])],
+    chart({ label: "Equity of both runs. The table of metrics has their figures.", data: comparison, plot }),
+  );
+}
+
+function settingsCard(settings) {
+  const changed = settings.map(({ setting, a, b }) => h("li", change(setting, a, b)));
+  return card("Settings that differ", changed.length ? h("ul.group", changed) : empty("All settings are the same."));
+}
+
+function metricsCard(metrics) {
+  return card("Metrics", table("Both runs", metrics, {
+    Metric: labelOf,
+    A: (row) => valueOf(row, row.a),
+    B: (row) => h(row.difference ? "b" : "span", valueOf(row, row.b)),
+  }));
 }
 
 const labelOf = ({ metric }) => format.words(metric.replace(/_(pct|s)$/, "")).replace("Cagr", "CAGR");
@@ -70,6 +84,7 @@ function pager(offset, total) {
 
 /** Turn a record that arrives as JSON into "limit max_position_pct, value 10". */
 const plain = (value) => (value.startsWith("{") ? value.replace(/":|(?<=,)"/g, " ").replace(/["{}]/g, "") : value);
+const change = (what, a, b) => [h("code.soft", what), " ", name(plain(a)), " → ", h("b", name(plain(b)))];
 
 function difference({ at, type, a, b, fields }, runA, runB) {
   const only = a && b ? null : (a ?? b);
@@ -79,7 +94,7 @@ function difference({ at, type, a, b, fields }, runA, runB) {
     h("div", h("b", format.words(type)), " ", role ?? model, caption(time(at))),
     h("div",
       only && h("p", h("b", `Only in ${a ? "A" : "B"}: `), about.join(" "), only.reason && caption(only.reason)),
-      fields.map((pair) => h("p", h("code.soft", pair.field), " ", plain(pair.a), " → ", h("b", plain(pair.b)))),
+      fields.map((pair) => h("p", change(pair.field, pair.a, pair.b))),
     ),
     h("div.controls", a && whyLink(a, "Why in A", runA), b && whyLink(b, "Why in B", runB)),
   );
@@ -96,6 +111,7 @@ function plot({ equity_a, equity_b, first }) {
     const values = new Map(times.map((ns, i) => [snap(ns / format.NS_PER_S), equity[i]]));
     return { kind: "line", colour, markers, points: grid.map((time) => ({ time, value: values.get(time) })) };
   };
-  const fork = first && [{ time: snap(first.at / format.NS_PER_S), shape: "circle", position: "inBar", colour: "past" }];
-  return [{ title: "", height: 1, format: format.fixed, series: [curve(equity_a, "hold"), curve(equity_b, "book", fork)] }];
+  const fork = first && { time: snap(first.at / format.NS_PER_S), shape: "circle", position: "inBar", colour: "past" };
+  const series = [curve(equity_a, "hold"), curve(equity_b, "book", fork && [fork])];
+  return [{ title: "", height: 1, format: format.fixed, series }];
 }

@@ -4,7 +4,9 @@ import { bookName, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
-import { badge, button, caption, card, empty, facts, folded, heading, name, side, time } from "../parts/basics.js";
+import {
+  badge, button, caption, card, caveats, empty, facts, folded, heading, name, side, time,
+} from "../parts/basics.js";
 import { commandButton } from "../parts/command.js";
 import { whyLink } from "../parts/events.js";
 import { evidence, levels } from "../parts/evidence.js";
@@ -13,20 +15,22 @@ import { bookChoices, bookPicker, healthAlarm } from "../parts/glance.js";
 
 const LISTED = 10;
 const MAX_AGE_MS = 1000;
+const NEW_NS = 10 * format.NS_PER_S;
 const SEVERITY_TONES = { info: "info", warning: "warn" };
 
 export async function inboxPage({ book, all }) {
   const inbox = await recent("/inbox", { book }, MAX_AGE_MS);
   const isRun = Boolean(book) && !isLive(book);
-  const choices = [...(server.live.length ? [["", "All live books"]] : []), ...bookChoices([...server.live, ...server.runs])];
+  const choices = bookChoices([...server.live, ...server.runs]);
+  if (server.live.length) choices.unshift(["", "All live books"]);
   const list = (title, items, show, none) =>
     card([title, items.length > 0 && badge(items.length)],
       items.length ? h("ul.items", (all ? items : items.slice(0, LISTED)).map(show)) : empty(none),
       !all && items.length > LISTED && h("p", button(`Show all ${items.length}`, () => adjust({ all: 1 }))),
     );
-  const waiting = `Waiting: ${format.plural(inbox.trades.length, "trade")} and ${format.plural(inbox.texts.length, "text")}`;
+  const waiting = `${format.plural(inbox.trades.length, "trade")} and ${format.plural(inbox.texts.length, "text")}`;
   return [
-    heading("Inbox", isRun ? "As at the end of the run. A finished run takes no commands." : waiting, bookPicker("Book", choices)),
+    heading("Inbox", isRun ? "At the end of the run" : `${waiting} are waiting`, bookPicker("Book", choices)),
     h("div.columns",
       h("div.stack",
         list("Trades to confirm", inbox.trades, trade, "No trade is waiting."),
@@ -43,7 +47,10 @@ export async function inboxPage({ book, all }) {
 
 function decision({ book, event }, commands, target, subject) {
   return h("li.decision", { key: `${book} ${event.id}` },
-    h("div.group", subject(), caption(name(bookName(book)), " · expires ", time(event.expires_at), " · ", whyLink(event, "Why?", book))),
+    h("div.group",
+      subject(),
+      caption(name(bookName(book)), " · expires ", time(event.expires_at), " · ", whyLink(event, "Why?", book)),
+    ),
     isLive(book) && h("div.controls", commands.map((command) => commandButton(command, book, target, subject))),
   );
 }
@@ -51,6 +58,7 @@ function decision({ book, event }, commands, target, subject) {
 function trade(item) {
   const { event, subject } = item;
   const live = server.live.find(({ id }) => id === item.book);
+  const isNew = live && live.health.now - event.observed_at < NEW_NS; // it may have just taken another's place
   return decision(item, ["decline", "confirm"], event.id, () => [
     h("p.trade", side(event.side), ` ${format.exact(event.quantity)} `, name(event.instrument),
       ` for about ${format.fixed(event.notional)} `, live?.state.currency),
@@ -58,6 +66,7 @@ function trade(item) {
     event.request && h("p", badge("manual", "warn"), " A person or a program asked for this trade, not the strategy."),
     subject && facts(levels(subject.event)),
     subject && h("blockquote", subject.sentence), // a quote, because a program may have written the reason
+    isNew && caveats("This trade arrived seconds ago. Check that it is the one that you mean."),
     live && healthAlarm(live.health),
   ]);
 }
@@ -68,9 +77,10 @@ function text(item) {
 }
 
 function alertItem({ book, event, sentence }) {
+  const why = event.seq > 0 && [" · ", whyLink(event, "Why?", book)];
   return h("li", { key: event.id },
     h("p", badge(event.severity ?? "failure", SEVERITY_TONES[event.severity] ?? "bad"), " ", sentence),
-    caption(time(event.observed_at), book && [" · ", name(bookName(book)), event.seq > 0 && [" · ", whyLink(event, "Why?", book)]]),
+    caption(time(event.observed_at), book && [" · ", name(bookName(book)), why]),
   );
 }
 
@@ -85,5 +95,7 @@ function coverage({ book, instrument, events, start, covered_pct, gaps, longest_
 }
 
 function deadLetter({ at, position, reason, excerpt }) {
-  return h("li", { key: position }, h("p", reason), caption(time(at), " · ", position), folded("Record", h("pre", excerpt)));
+  return h("li", { key: position },
+    h("p", reason), caption(time(at), " · ", position), folded("Record", h("pre", excerpt)),
+  );
 }

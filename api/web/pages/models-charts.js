@@ -19,10 +19,10 @@ export function intervalBar({ low, high, rate, base_rate }) {
 }
 
 export function accuracyCard(score, periodNs) {
-  const key = legend(["●", "book", "Accuracy"], ["▯", "book", "95 % interval"], ["—", "hold", "Base rate"]);
+  const key = legend(["●", "book", "Accuracy"], ["■", "pale", "95 % interval"], ["—", "hold", "Base rate"]);
   return card([`Accuracy of ${score.model} over time`, key],
     chart({ label: "Accuracy and sample size by period. The table below has the figures.", data: score, plot }),
-    caption(`Each point covers ${format.duration(periodNs / format.NS_PER_S)}; periods without predictions are left out.`),
+    caption(`Each point covers ${format.duration(periodNs / format.NS_PER_S)}; empty periods are left out.`),
     folded("As a table", table("Accuracy by period", score.over_time, {
       From: ({ start }) => time(start),
       Accuracy: ({ accuracy }) => format.share(accuracy.rate),

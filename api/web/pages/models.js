@@ -19,7 +19,8 @@ export async function modelsPage({ book, symbol, timeframe, model }) {
   const { models, options, notes } = scores;
   const measured = models.filter((each) => each.accuracy);
   const chosen = measured.find((each) => each.model === model) ?? measured.at(-1);
-  const download = (label, what) => h("a.button", { href: apiUrl(bookPath(book, what), filter), download: true }, label);
+  const download = (label, what) =>
+    h("a.button", { href: apiUrl(bookPath(book, what), filter), download: true }, label);
   return [
     heading("Models", options.start && `${format.time(options.start)} to ${format.time(options.end)}`,
       bookPicker("Book", bookChoices([...server.live, ...server.runs])),
@@ -40,7 +41,8 @@ export async function modelsPage({ book, symbol, timeframe, model }) {
 
 function accuracyTable(models, chosen) {
   return table("Accuracy by model", models, {
-    Model: ({ model }) => h("a", { href: urlWith({ model }), "aria-current": String(model === chosen.model) }, name(model)),
+    Model: ({ model }) =>
+      h("a", { href: urlWith({ model }), "aria-current": String(model === chosen.model) }, name(model)),
     Accuracy: ({ accuracy }) => h("b", format.share(accuracy.rate)),
     "95 % interval": ({ accuracy }) => [intervalBar(accuracy), interval(accuracy)],
     "Base rate": ({ accuracy }) => format.share(accuracy.base_rate),
@@ -52,11 +54,13 @@ function accuracyTable(models, chosen) {
 
 function costTable(models) {
   const ms = (value) => (value == null ? "–" : `${format.count(value)} ms`);
-  const reasons = (errors) => Object.entries(errors).map(([why, n]) => h("div", `${format.count(n)} ${why.replace("_", " ")}`));
+  const reasons = (errors) =>
+    Object.entries(errors).map(([why, n]) => h("div", `${format.count(n)} ${why.replace("_", " ")}`));
   return table("Answers by model", models, {
     Model: ({ model }) => name(model),
     Answers: ({ answers }) => format.count(answers),
-    "Buy / hold / sell": ({ actions }) => ["BUY", "HOLD", "SELL"].map((each) => format.count(actions[each] ?? 0)).join(" / "),
+    "Buy / hold / sell": ({ actions: { BUY = 0, HOLD = 0, SELL = 0 } }) =>
+      [BUY, HOLD, SELL].map(format.count).join(" / "),
     Errors: ({ errors }) => (Object.keys(errors).length ? reasons(errors) : "0"),
     "Median latency": ({ latency }) => ms(latency?.p50_ms),
     p99: ({ latency }) => ms(latency?.p99_ms),

@@ -11,7 +11,8 @@ import { bookChoices, bookPicker } from "../parts/glance.js";
 const OPEN_SECTIONS = ["risk", "breakers"];
 /** By run: what the user has changed, in the shape of the request, and how the last replay went. */
 const drafts = new Map();
-const newDraft = () => ({ key: performance.now(), settings: {}, models: null, rule: null, isRunning: false, error: "" });
+const newDraft = () =>
+  ({ key: performance.now(), settings: {}, models: null, rule: null, isRunning: false, error: "" });
 
 export async function whatIfPage({ book }) {
   if (!book) return heading("What if", "A what-if replays a finished run, and this server has none.");
@@ -50,11 +51,13 @@ function settingField({ setting, type, value, description, nullable, choices }, 
   const oninvalid = ({ target }) => target.closest("details")?.setAttribute("open", "");
   const shared = { id: setting, "aria-describedby": `${setting}-about`, oninput, oninvalid };
   const option = (choice) => h("option", { value: choice }, choice || "not set");
+  const listed = { choice: choices, boolean: ["true", "false"] }[type];
+  const step = type === "integer" ? 1 : "any";
   return h("div.setting", { key: setting, class: isChanged && "changed" },
     h("label", { for: setting }, h("code", setting.replace(/^strategy\.with\.|^\w+\./, ""))),
-    type === "choice" || type === "boolean"
-      ? h("select", { ...shared, ".value": shown }, nullable && option(""), (type === "choice" ? choices : ["true", "false"]).map(option))
-      : h("input", { ...shared, type: "number", step: type === "integer" ? 1 : "any", value: shown, required: !nullable, placeholder: "not set" }),
+    listed
+      ? h("select", { ...shared, ".value": shown }, nullable && option(""), listed.map(option))
+      : h("input", { ...shared, type: "number", step, value: shown, required: !nullable, placeholder: "not set" }),
     h("p.caption", { id: `${setting}-about` }, isChanged && h("b", `Was ${original || "not set"}; `), description),
   );
 }
@@ -87,7 +90,7 @@ function modelsCard({ models }, draft) {
     );
   return card("Models that vote",
     h("div.controls", { onchange }, models.map(box)),
-    caveats(models.some((model) => model.recorded_only) && "A recorded model cannot vote on a question that a change makes new."),
+    models.some((model) => model.recorded_only) && caveats("A recorded model cannot vote on new questions."),
   );
 }
 
@@ -101,7 +104,7 @@ function replayBar(book, { settings, models, rule, isRunning, error }) {
   return h("div.replay.card",
     error && alarm(error),
     h("div.bar",
-      h("div.controls", changes.length ? changes.map((change) => badge(change, "info")) : caption("Nothing is changed yet.")),
+      h("div.controls", changes.length ? changes.map((change) => badge(change, "info")) : caption("No changes.")),
       h("div.controls",
         h("p.caption", { role: "status" }, isRunning && "Replaying…", !may("replay") && "This login may not replay."),
         button("Reset", reset, { disabled: isRunning }),

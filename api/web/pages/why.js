@@ -44,7 +44,8 @@ export async function showWhy(route) {
   panel.querySelector("h2").focus();
 }
 
-const top = (...controls) => h("div.bar", h("h2", { tabindex: -1 }, "Why"), h("div.controls", controls, button("Close", close)));
+const top = (...controls) =>
+  h("div.bar", h("h2", { tabindex: -1 }, "Why"), h("div.controls", controls, button("Close", close)));
 
 function explanation(book, { causes, effects, prompts, missing }) {
   const { event } = causes[0];

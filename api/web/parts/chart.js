@@ -16,7 +16,8 @@ const KINDS = {
   depth: (colour) => [charts.BaselineSeries, {
     lineWidth: 1, topLineColor: colour, bottomLineColor: colour,
     bottomFillColor1: `${colour}30`, bottomFillColor2: `${colour}30`,
-    autoscaleInfoProvider: (own) => ({ priceRange: { minValue: Math.min(-0.1, own()?.priceRange?.minValue ?? 0), maxValue: 0 } }),
+    autoscaleInfoProvider: (own) =>
+      ({ priceRange: { minValue: Math.min(-0.1, own()?.priceRange?.minValue ?? 0), maxValue: 0 } }),
   }],
   columns: (colour) => [charts.HistogramSeries, { color: `${colour}70` }],
 };
@@ -60,7 +61,8 @@ class TimeChart extends HTMLElement {
       timeScale: {
         timeVisible: true, minBarSpacing: 0.01, maxBarSpacing: 120, lockVisibleTimeRangeOnResize: true,
         allowBoldLabels: false,
-        tickMarkFormatter: (seconds, type) => (type === charts.TickMarkType.DayOfMonth ? DAY.format(seconds * 1e3) : null),
+        tickMarkFormatter: (seconds, type) =>
+          (type === charts.TickMarkType.DayOfMonth ? DAY.format(seconds * 1e3) : null),
       },
     });
     this.#chart.subscribeClick(({ time, hoveredObjectId }) => time && this.#content.onpick?.(time, hoveredObjectId));
@@ -91,7 +93,10 @@ class TimeChart extends HTMLElement {
     const before = this.#series; // removed last, because a pane disappears with its last series
     this.#series = panes.flatMap((pane, index) => pane.series.map((each) => this.#add(each, pane, index, theme)));
     for (const series of before) this.#chart.removeSeries(series);
-    this.#chart.panes().forEach((pane, index) => pane.setStretchFactor(panes[index].height));
+    this.#chart.panes().forEach((pane, index) => {
+      pane.setStretchFactor(panes[index].height);
+      pane.priceScale("right").applyOptions({ scaleMargins: { top: index ? 0.26 : 0.1, bottom: 0.08 } });
+    });
     this.#series[0].attachPrimitive(painter(() => this.#placeCursor()));
     this.#chart.timeScale().fitContent();
   };
@@ -101,7 +106,6 @@ class TimeChart extends HTMLElement {
     const priceFormat = { type: "custom", formatter: pane.format, minMove: 1e-8 };
     const plain = { priceLineVisible: false, lastValueVisible: false, crosshairMarkerVisible: false };
     const series = this.#chart.addSeries(type, { ...plain, priceFormat, ...options }, index);
-    series.priceScale().applyOptions({ scaleMargins: { top: index ? 0.28 : 0.1, bottom: 0.08 } }); // room for the title
     series.setData(wanted.points);
     if (wanted === pane.series[0]) series.attachPrimitive(title(visible(pane.title), this.#chart.options().layout));
     if (wanted.levels) series.attachPrimitive(levels(wanted.levels, this.#chart.timeScale(), series, theme));
@@ -145,7 +149,8 @@ function levels(all, scale, series, theme) {
   let lines = [];
   const plugin = painter((context) => {
     lines = all.map(({ from, to, price, colour, id }) => {
-      const [left, right, top] = [xOf(scale, from) - 2, xOf(scale, to) + 2, Math.round(series.priceToCoordinate(price))];
+      const [left, right] = [xOf(scale, from) - 2, xOf(scale, to) + 2];
+      const top = Math.round(series.priceToCoordinate(price));
       context.fillStyle = `${theme(colour)}b0`;
       context.fillRect(left, top, right - left, 1);
       return { id, left, right, top };

@@ -11,7 +11,7 @@ import { checkServer, may, server } from "./frame.js";
 
 const COMMANDS = {
   pause: ["Pause", "The book takes no new risk from now on. Open positions stay, and exits and stops still work."],
-  resume: ["Resume", "The book may open positions again. Its breakers are reset, and drawdown and daily loss count from here."],
+  resume: ["Resume", "The book may trade again. Its breakers are reset, and drawdown and daily loss count from here."],
   kill: ["Kill", "The book cancels every order, closes every position at the market, and opens nothing until resumed."],
   confirm: ["Confirm this trade of", "Risk checks the trade again at the current price before the order is sent."],
   decline: ["Decline this trade of", "No order is sent."],
@@ -19,7 +19,7 @@ const COMMANDS = {
   reject: ["Reject this text for", "Models will never read the text."],
 };
 
-/** Build the button for a command, if the user may give it. `subject()` shows the trade or text with the id `target`. */
+/** Build a command's button, if the user may give it. `subject()` shows the trade or text with the id `target`. */
 export function commandButton(command, book, target, subject) {
   const options = { key: `${command} ${book} ${target}`, class: command === "kill" && "danger" };
   return may("operate") && button(`${format.words(command)}…`, () => ask(command, book, target, subject), options);
@@ -61,7 +61,13 @@ function ask(command, book, target, subject) {
     await Promise.all([refresh(), checkServer()]);
   }
 
-  const dialog = h("dialog", { "aria-label": `${title} ${bookName(book)}`, onclose: () => dialog.open || dialog.remove() },
+  function onclose() {
+    if (dialog.open) return;
+    dialog.remove();
+    if (document.activeElement === document.body) document.querySelector("h1").focus(); // its button is gone
+  }
+
+  const dialog = h("dialog", { "aria-label": `${title} ${bookName(book)}`, onclose },
     h("form.stack", { onsubmit },
       h("h2", title, " ", name(bookName(book)), "?"),
       subject && h("div.subject", subject()),

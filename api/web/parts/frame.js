@@ -13,23 +13,26 @@ let answeredAt = Date.now();
 export const server = { me: null, live: [], runs: [], isLost: false };
 export const may = (scope) => server.me.scopes.includes(scope);
 
-/** Ask the server for its books, and show or clear the banner. */
+/** Ask the server for its books, and show or clear the banner. Return whether a lost server is back. */
 export async function checkServer() {
   try {
     const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), get("/books", {}, PATIENCE_MS)]);
+    const wasLost = server.isLost;
     Object.assign(server, books, { me, isLost: false });
     answeredAt = Date.now();
     patch(document.getElementById("trouble"), books.problems.map((problem) => h("p", h("b", problem))));
     showFrame();
+    return wasLost;
   } catch (error) {
     showLost(error);
+    return false;
   }
 }
 
 export function showLost(error) {
   server.isLost = true;
   patch(document.getElementById("trouble"),
-    h("p",
+    h("p.lost",
       h("b", error.status === 401 ? "You are logged out" : error.message, ". "),
       `This page has not been updated since ${format.time(answeredAt * 1e6)} UTC. `,
       server.live.length > 0 && "Live books may still be trading. ",
@@ -57,7 +60,8 @@ export function showFrame() {
     server.me && [name(server.me.name), !may("operate") && badge("read only"), button("Log out", logOut)],
   );
   const title = document.querySelector("h1")?.firstChild.textContent;
-  document.title = [server.isLost && "Offline", waiting && `${waiting} waiting`, title, "Quorum"].filter(Boolean).join(" · ");
+  const parts = [server.isLost && "Offline", waiting && `${waiting} waiting`, title, "Quorum"];
+  document.title = parts.filter(Boolean).join(" · ");
 }
 
 const logOut = () => post("/logout").then(() => location.assign("/login"), showLost);

@@ -11,7 +11,7 @@ import { whyLink } from "./events.js";
 const TONES = { running: "good", paused: "warn", retired: "plain" };
 const OUT_OF_DATE = {
   behind: "The desk is behind its journal, so these figures are out of date.",
-  "no worker": "No worker is running this book. These figures are out of date, and commands have no effect until one does.",
+  "no worker": "No worker is running this book. These figures are out of date, and commands have to wait for one.",
   stopped: "The book has stopped after an error, and no longer manages its positions.",
 };
 

@@ -5,16 +5,18 @@ import { apiUrl } from "./api.js";
 
 const NAME = "quorum-stream";
 const RETRY_MS = 2000;
+const PRICES_EVERY_NS = 500e6; // a decision is a change at once, mere ticks twice a second
 
 /** Call `listener` with the ids of the books that changed. Locks, and so the stream, need HTTPS or localhost. */
 export function onChange(listener) {
   const tabs = new BroadcastChannel(NAME);
-  let heads = new Map();
+  let revisions = new Map();
 
   function receive({ data }) {
-    const before = heads;
-    heads = new Map(JSON.parse(data).books.map((head) => [head.id, `${head.last_seq} ${head.revision}`]));
-    const changed = [...heads.keys()].filter((id) => heads.get(id) !== before.get(id));
+    const before = revisions;
+    const { books } = JSON.parse(data);
+    revisions = new Map(books.map(({ id, revision, now }) => [id, `${revision} ${Math.floor(now / PRICES_EVERY_NS)}`]));
+    const changed = [...revisions.keys()].filter((id) => revisions.get(id) !== before.get(id));
     if (changed.length) listener(changed);
   }
 

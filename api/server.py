@@ -6,6 +6,7 @@ import asyncio
 import errno
 import resource
 import socket
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from typing import Any
 
@@ -53,7 +54,8 @@ class _Connection(H11Protocol):
 
     def shutdown(self) -> None:
         """Disconnect readers at once. A command that is under way still gets its answer."""
-        if (self.scope or {}).get("method") == "GET":
+        request: Mapping[str, object] | None = self.scope  # None before the first one
+        if request and request["method"] == "GET":
             self.transport.abort()
         else:
             super().shutdown()

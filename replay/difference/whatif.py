@@ -92,7 +92,9 @@ def _own_archive(run: Finished, replayed: Replayed) -> Path:
         problem = "has changed since the run; replay the book again, or accept other data with"
     else:
         problem = "was not found; start Quorum in the directory where the run was made, or use"
-    raise ArchiveError(f"{run.folder}: its archive {replayed.archive} {problem} `quorum whatif RUN --archive PLACE`")
+    error = ArchiveError(f"{run.folder}: its archive {problem} `quorum whatif RUN --archive PLACE`")
+    error.add_note(f"the run read {replayed.archive}")  # the command line prints notes, and the API does not
+    raise error
 
 
 def _is_unchanged(place: Path, run: Finished, replayed: Replayed) -> bool:

@@ -85,6 +85,16 @@ def test_a_strangers_rule_is_not_run(run: Path, tmp_path: Path, files: tuple[()]
     assert not (tmp_path / "ran").exists()
 
 
+def test_the_place_of_a_missing_archive_is_not_revealed(run: Path, tmp_path: Path) -> None:
+    moved = shutil.copytree(run, tmp_path / "moved")
+    for file in moved.glob("*.json"):
+        file.write_text(file.read_text().replace(str(run.parent / "archive"), "private/prices"))
+    with serving(moved) as server:
+        detail = server.client("replay").post("/api/v1/books/run:moved/what-if", json={}).json()["detail"]
+    assert "archive was not found" in detail
+    assert "private" not in detail
+
+
 def test_a_live_book_is_told_how_to_get_a_run(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server.sources, "find", Mock(return_value=Source(id="live:x", kind="live", name="x")))
     assert "quorum replay" in server.client(name="reader").get("/api/v1/books/live:x/what-if").json()["detail"]

@@ -11,10 +11,12 @@ import argparse
 import asyncio
 import os
 import socket
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
@@ -95,6 +97,16 @@ class Crowd(NamedTuple):
     sockets: list[Watcher]
 
 
+async def _all_updated(crowd: Crowd, since: int) -> None:
+    for name, watchers in crowd._asdict().items():
+        print(f"{time.strftime('%X')} waiting for the {name}", file=sys.stderr)
+        await _until(partial(_are_updated, watchers, since))
+
+
+def _are_updated(watchers: Sequence[Watcher], since: int) -> bool:
+    return all(each.shown and each.shown[-1][0] > since for each in watchers)
+
+
 async def watch(crowd: Crowd, port: int, seconds: float, *pids: int) -> Phase:
     """Connect the watchers, and measure once all are served. Any error ends the benchmark."""
     url, book, credentials = f"http://127.0.0.1:{port}", f"live:{BOOK}", Credentials()
@@ -107,10 +119,10 @@ async def watch(crowd: Crowd, port: int, seconds: float, *pids: int) -> Phase:
     ]
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(client) for client in clients]
-        await _until(lambda: all(each.shown for kind in crowd for each in kind))
+        await _all_updated(crowd, 0)
         await asyncio.sleep(WARM_UP_S / 2)
         phase = await asyncio.to_thread(measure, seconds, *pids)
-        await _until(lambda: all(each.shown[-1][0] > phase.end + DRAIN_NS for kind in crowd for each in kind))
+        await _all_updated(crowd, phase.end + DRAIN_NS)
         for task in tasks:
             task.cancel()
     return phase

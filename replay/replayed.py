@@ -6,6 +6,7 @@ from pathlib import Path
 
 import msgspec
 
+from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.replay.rundir import REPLAYED
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import ArchiveError
@@ -40,3 +41,11 @@ class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
     def write(self, run_dir: Path) -> None:
         """Write `replay.json` into a run's folder."""
         (run_dir / REPLAYED).write_bytes(msgspec.json.format(encode(self), indent=2) + b"\n")
+
+
+def local_places(written: str, folder: Path) -> list[Path]:
+    """Return the local paths that a run may have meant. Most runs lie below the directory they were started in."""
+    if not written or written.startswith(S3_PREFIX):
+        return []
+    paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))
+    return list(dict.fromkeys(path.resolve() for path in paths if path.exists()))

@@ -16,7 +16,7 @@ from quorum.replay.archive.files import Place
 from quorum.replay.archive.sources import open_archive
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
-from quorum.replay.replayed import Replayed
+from quorum.replay.replayed import Replayed, local_places
 from quorum.replay.report.compare import Finished, input_digests
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -68,21 +68,13 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
     )
 
 
-def _places(written: str, folder: Path) -> list[Path]:
-    """Return the local paths that a run may have meant. Most runs lie below the directory they were started in."""
-    if not written or written.startswith(S3_PREFIX):
-        return []
-    paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))
-    return list(dict.fromkeys(path.resolve() for path in paths if path.exists()))
-
-
 def _recording(written: str, folder: Path) -> Path | None:
     """Return a folder of recorded answers, or None if it is gone. Its questions then count as unanswered."""
-    return next(filter(Path.is_dir, _places(written, folder)), None)
+    return next(filter(Path.is_dir, local_places(written, folder)), None)
 
 
 def _own_archive(run: Finished, replayed: Replayed) -> Path:
-    places = _places(replayed.archive, run.folder)
+    places = local_places(replayed.archive, run.folder)
     for place in places:
         if _is_unchanged(place, run, replayed):
             return place

@@ -68,6 +68,13 @@ def _rejection(e: decisions.TradeRejected) -> str:
     return f"Risk rejected a trade in {e.instrument}: {e.reason}{f' ({detail})' if detail else ''}"
 
 
+def _confirmation(e: decisions.ConfirmationRequested) -> str:
+    trade = f"{e.side} {e.quantity:f} {e.instrument} ({number(e.notional)})"
+    if e.closes:
+        trade += ", which closes the position," if e.target == "flat" else f", after closing the {e.closes:f} held,"
+    return f"A person must confirm the trade to {trade} by {moment(e.expires_at)} UTC"
+
+
 def _breaker(e: decisions.BreakerTripped) -> str:
     unit = _BREAKER_UNITS.get(e.rule)
     measured = "" if unit is None else f" at {round(e.value, 2):g}{unit} (limit {e.limit:g}{unit})"
@@ -118,10 +125,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.TradeProposed: lambda e: f"Proposal to go {e.target} in {e.instrument} at {price(e.price)}: {e.reason}",
     decisions.TradeApproved: _approval,
     decisions.TradeRejected: _rejection,
-    decisions.ConfirmationRequested: lambda e: (
-        f"A person must confirm the trade to {e.side} {e.quantity:f} {e.instrument} ({number(e.notional)})"
-        f" by {moment(e.expires_at)} UTC"
-    ),
+    decisions.ConfirmationRequested: _confirmation,
     decisions.BreakerTripped: _breaker,
     decisions.BreakerReset: lambda e: f"The {_words(e.rule)} breaker was reset ({_words(e.reason)})",
     execution.OrderRequested: _order,

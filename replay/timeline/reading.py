@@ -18,7 +18,7 @@ from quorum.connectors.archive.folders import MARKET_KINDS
 from quorum.replay.archive.sources import Input, open_archive
 from quorum.replay.collector import gc_paused
 from quorum.replay.log import DERIVED_TOPICS, JOURNAL
-from quorum.replay.replayed import Replayed
+from quorum.replay.replayed import Replayed, local_places
 from quorum.replay.rundir import SUMMARY, RunDir
 from quorum.replay.timeline.timeline import Timeline, seq_of
 from quorum.schemas.base import NS_PER_S, Event
@@ -118,9 +118,9 @@ def _archived_frames(run: RunDir, book: Book, facts: _Facts) -> list[Frame] | No
     replayed = Replayed.read(run.root)
     if replayed is None:
         return None
-    for base in (Path(), *run.root.resolve().parents):  # a relative path counts from where the run was started
+    for place in local_places(replayed.archive, run.root):
         try:
-            archive = open_archive(base / replayed.archive, book, replayed.start_ns, replayed.end_ns)
+            archive = open_archive(place, book, replayed.start_ns, replayed.end_ns)
             frames = list(archive.frames())
             if _market_digests(archive.inputs()) == _market_digests(facts.archive):
                 return frames

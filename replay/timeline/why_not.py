@@ -14,6 +14,7 @@ from quorum.replay.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderRejected, OrderRequested
 
 Stage = Literal["halt", "breaker", "data", "position", "confirmation", "vote", "rule", "risk", "venue"]
@@ -46,7 +47,7 @@ def why_not(timeline: Timeline, seq: int) -> WhyNot:
     found = {}
     for instrument, held in zip(book.instruments, state.instruments, strict=True):
         obstacles = [*_halts(state, instrument), *_data(timeline, state, held)]
-        if busy := list(_busy(state, held)):
+        if busy := list(_busy(timeline, state, held)):
             obstacles += busy
         else:
             signals = list(_signals(timeline, book, instrument, held))
@@ -90,11 +91,13 @@ def _data(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
         yield Obstacle("data", f"The indicators are warming up until {moment(timeline.warm_at)} UTC.", "", "features")
 
 
-def _busy(state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
     """Yield the trades that the book is already in, or on its way into."""
     for asked in state.confirmations:
         if asked.instrument == held.instrument:
-            yield Obstacle("confirmation", f"{describe(asked)}.", asked.id, "risk.confirm_above_notional")
+            yield Obstacle(
+                "confirmation", f"{describe(asked)}.", asked.id, "" if asked.request else "risk.confirm_above_notional"
+            )
     for working in state.orders:
         if working.order.instrument == held.instrument and working.order.role in ("entry", "exit"):
             then = "It waits for a fill." if working.is_accepted else "The venue has not accepted it yet."
@@ -102,7 +105,15 @@ def _busy(state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
     if held.quantity:
         side = "long" if held.quantity > 0 else "short"
         sentence = f"The book is already {side} {abs(held.quantity):f}, and it does not add to a position."
+        if _is_manual(timeline, timeline.get(held.position_event)):
+            sentence += " This is a manual trade, so the strategy stands aside until it is closed."
         yield Obstacle("position", sentence, held.position_event)
+
+
+def _is_manual(timeline: Timeline, change: Event | None) -> bool:
+    order = timeline.get(change.order) if isinstance(change, PositionChanged) else None
+    approval = timeline.get(order.approval) if isinstance(order, OrderRequested) else None
+    return isinstance(approval, TradeApproved) and bool(approval.request)
 
 
 def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: InstrumentState) -> Iterator[Obstacle]:
@@ -154,7 +165,7 @@ def _setbacks(timeline: Timeline, book: Book, seq: int, held: InstrumentState) -
         return
     if isinstance(last, OrderRejected) and order.role == "entry":
         yield _shown_by("venue", last, "The book waits an hour before it tries again.")
-    elif order.protects and (last.seq > grounds.seq if grounds else is_advisory):
+    elif (order.protects or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
         until = "the rule turns" if is_advisory else "the next vote"
         closed = f"The {order.role} closed the last position at {moment(last.observed_at)} UTC."
         yield Obstacle("position", f"{closed} The book stays off that side until {until}.", last.id)

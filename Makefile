@@ -85,8 +85,8 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	    --output-file requirements/local.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
 
-# All but `ib`, which no test needs, and `local`, which is large and has its own lock.
-EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra postgres
+# All but `local`, which is large and has its own lock.
+EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra postgres --extra ib
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv-lock/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \

@@ -1,0 +1,1 @@
+"""Trading accounts at exchanges and brokers."""

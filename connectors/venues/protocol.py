@@ -1,0 +1,61 @@
+"""The port to a trading account. Adapters translate; they keep no orders, repeat no placement and decide nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from quorum.schemas.venue import (
+    Access,
+    FundingReport,
+    Holdings,
+    Market,
+    OrderReport,
+    Placement,
+    Quote,
+    Refusal,
+    TradeReport,
+)
+
+
+class Venue(Protocol):
+    """An account, opened for some of a book's instruments. One thread calls it, and every call has a timeout.
+
+    Any method raises VenueError if the outcome is unknown. The next call reconnects if it must.
+    """
+
+    def access(self) -> Access:
+        """Check the key and the clock."""
+
+    def markets(self) -> list[Market]:
+        """Return the rules for each instrument."""
+
+    def prepare(self) -> None:
+        """Set the leverage and margin mode that the book names."""
+
+    def quote(self, instrument: str) -> Quote:
+        """Return the best bid and ask."""
+
+    def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        """Send one order, or a stop and a target that cancel each other if the market `has_oco`."""
+
+    def cancel(self, placement: Placement, venue_order: str) -> None:
+        """Ask to cancel an order. It is no error if it has ended; only `find` says how."""
+
+    def find(self, placement: Placement) -> OrderReport | None:
+        """Look an order up by its client id, open or ended. None means that the venue answered and does not know it."""
+
+    def open_orders(self) -> list[OrderReport]:
+        """Return all open orders in the instruments, including stops and other people's."""
+
+    def trades(self, instrument: str, since: int) -> list[TradeReport]:
+        """Return all trades from a time on, reading as many pages as it takes."""
+
+    def funding(self, instrument: str, since: int) -> list[FundingReport]:
+        """Return all funding payments from a time on."""
+
+    def holdings(self) -> Holdings:
+        """Return balances and positions."""
+
+    def close(self) -> None:
+        """Close the connection. Resting orders stay."""

@@ -1,0 +1,132 @@
+"""What an executor sends to a venue and reads from it, the same for every venue.
+
+Instruments are the book's ids, quantities are in the book's units (contracts for a derivative), times are in ns by the
+venue's clock. These records are not events: the executor decides which events follow from them.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Literal
+
+from quorum.schemas.base import Record
+from quorum.schemas.events.execution import OrderType, Side
+
+
+class Market(Record, frozen=True, kw_only=True):
+    """The venue's rules for one instrument."""
+
+    instrument: str
+    kind: Literal["spot", "margin", "perpetual", "future"]
+    """On `spot` the position is the balance of `base`, and resting orders lock it. The others report positions."""
+    base: str
+    quote: str
+    lot_size: Decimal
+    tick_size: Decimal
+    min_quantity: Decimal = Decimal(0)
+    min_notional: Decimal = Decimal(0)
+    multiplier: Decimal = Decimal(1)
+    maker_bps: Decimal | None = None
+    taker_bps: Decimal | None = None
+    has_stops: bool = True
+    has_oco: bool = False
+    has_reduce_only: bool = False
+    in_flight_s: int = 70
+    """Time after which a request that was sent can no longer take effect, and an order that exists is visible."""
+
+
+class Placement(Record, frozen=True, kw_only=True):
+    """One order at the venue. One of the book's orders may need several, as when a stop grows with its position."""
+
+    id: str
+    """Client order id: 32 hexadecimal digits."""
+    instrument: str
+    side: Side
+    order_type: OrderType
+    quantity: Decimal
+    limit_price: Decimal | None = None
+    trigger_price: Decimal | None = None
+    time_in_force: Literal["gtc", "ioc", "post_only"] = "gtc"
+    reduce_only: bool = False
+    send_by: int
+    """The adapter must not send it later, by the local clock, and passes the limit on if the venue takes one."""
+
+
+class OrderReport(Record, frozen=True, kw_only=True):
+    """An order as the venue lists it. A triggered stop keeps its `id`, even if the venue makes a new order of it."""
+
+    id: str
+    """Client order id; anything, or empty, on an order that someone else placed."""
+    venue_order: str
+    """The id that its trades carry. It may change when a stop triggers."""
+    instrument: str
+    side: Side
+    quantity: Decimal
+    filled: Decimal
+    status: Literal["open", "filled", "canceled", "expired", "rejected"]
+    reason: str = ""
+
+
+class Refusal(Record, frozen=True, kw_only=True):
+    """The venue has certainly not carried out a request."""
+
+    kind: Literal["duplicate", "would_trigger", "would_take", "funds", "busy", "late", "invalid"]
+    """`busy`: rate limit, maintenance or clock skew; it may be repeated. `late`: not sent, because of `send_by`."""
+    reason: str
+    retry_after_s: float = 0.0
+
+
+class TradeReport(Record, frozen=True, kw_only=True):
+    """One fill in the venue's ledger."""
+
+    id: str
+    """Stable, and unique within the instrument."""
+    venue_order: str
+    """Most venues do not repeat the client order id on trades."""
+    instrument: str
+    side: Side
+    quantity: Decimal
+    price: Decimal
+    fee: Decimal
+    fee_currency: str
+    fee_price: Decimal | None = None
+    """Price of a third currency in which the fee was charged, in the quote currency; null if unknown."""
+    is_maker: bool = False
+    at: int
+
+
+class FundingReport(Record, frozen=True, kw_only=True):
+    """A funding payment in the venue's ledger, in the quote currency. Positive if the account paid."""
+
+    id: str
+    instrument: str
+    amount: Decimal
+    at: int
+
+
+class Holdings(Record, frozen=True, kw_only=True):
+    """What the account owns."""
+
+    balances: dict[str, Decimal]
+    """Totals by currency, including what orders lock and excluding unrealized profit."""
+    positions: dict[str, Decimal]
+    """Signed quantity by instrument. On spot, the balance of the base currency."""
+    liquidation_prices: dict[str, Decimal] = {}
+
+
+class Quote(Record, frozen=True, kw_only=True):
+    """Best bid and ask."""
+
+    instrument: str
+    bid: Decimal
+    ask: Decimal
+
+
+class Access(Record, frozen=True, kw_only=True):
+    """What a key may do; null where the venue does not say."""
+
+    can_trade: bool | None
+    can_withdraw: bool | None
+    clock_skew_ms: int | None
+    problems: tuple[str, ...] = ()
+    """Account settings that rule out trading, such as hedge mode, each with its remedy."""

@@ -10,7 +10,7 @@ import logging
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -48,7 +48,7 @@ class Sources:
 
     def __init__(self, runs: Sequence[Path] = (), kafka: Kafka | None = None, history_s: float = HISTORY_S) -> None:
         """`runs` are run folders, or folders that contain some. Raises ArchiveError if one is neither."""
-        self.kafka, self._history_s = kafka, history_s
+        self.kafka, self._history_s, self._roots = kafka, history_s, runs
         self.follower: Follower | None = None
         self.problem = ""
         """Why live books are no longer updated; empty while they are."""
@@ -84,6 +84,13 @@ class Sources:
         id = next(each for each in ids if each not in self._runs)
         self._runs[id] = Source(id=id, kind="run", name=RunDir(folder).book().name, folder=folder)
         return self._runs[id]
+
+    def discover(self) -> None:
+        """Add the runs that have been written to the served folders since the start."""
+        with suppress(OSError):
+            for folder in (each for root in self._roots for each in _runs_in(root, MAX_DEPTH)):
+                with suppress(ArchiveError):  # it is still being written
+                    self.add_run(folder)
 
     def remove(self, id: str) -> None:
         """Stop serving a run."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Literal
 
+import msgspec
+
 from quorum.schemas.base import Record
 from quorum.schemas.events.execution import OrderType, Side
 
@@ -111,7 +113,7 @@ class Holdings(Record, frozen=True, kw_only=True):
     """Totals by currency, including what orders lock and excluding unrealized profit."""
     positions: dict[str, Decimal]
     """Signed quantity by instrument. On spot, the balance of the base currency."""
-    liquidation_prices: dict[str, Decimal] = {}
+    liquidation_prices: dict[str, Decimal] = msgspec.field(default_factory=dict)
 
 
 class Quote(Record, frozen=True, kw_only=True):

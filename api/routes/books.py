@@ -17,7 +17,7 @@ from quorum.replay.timeline.why_not import WhyNot, why_not
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import NotFoundError
+from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events import accounting, decisions, execution
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
@@ -56,6 +56,8 @@ Opened = Annotated[Timeline, Depends(_timeline)]
 
 async def _position(timeline: Opened, seq: Seq = None, at: Time = None) -> int:
     """Return the journal entry that a request means: `seq`, the last one by the time `at`, or else the newest."""
+    if at and at < 10**16:
+        raise QuorumError(f"at={at} is a time in 1970; give it in nanoseconds since the epoch")
     if seq is None:
         seq = timeline.last_seq if at is None else timeline.seq_at(at)
     return min(max(seq, timeline.first_seq), timeline.last_seq)

@@ -68,6 +68,7 @@ class Books(msgspec.Struct, frozen=True, kw_only=True):
 @router.get("/books", **returns(Books))
 async def list_books(sources: Served) -> Json:
     """List the live books with their current state, and the runs with their results."""
+    sources.discover()
     live, runs = [], []
     for source in sources.all():
         if source.folder:

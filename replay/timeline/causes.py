@@ -116,6 +116,9 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
     """Yield the direct causes of an event, or the id of one that is not in the log."""
     if isinstance(event, accounting.PositionChanged):
         yield timeline.get(event.cause, ("fills",)) or event.cause
+    elif isinstance(event, execution.OrderCanceled):
+        requests = timeline.up_to(event.seq, MAX_SEARCHED, (execution.CancelRequested,))
+        yield from (each for each in requests if each.order == event.order)
     for field, topics in _REFERENCES.items():
         if id := getattr(event, field, ""):
             yield timeline.get(id, topics) or id

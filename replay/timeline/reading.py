@@ -7,11 +7,14 @@ changed. Otherwise the prices sampled for the report stand in, and the timeline 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import repeat
 from pathlib import Path
 
 import msgspec
 import numpy as np
 
+from quorum.agents.agent import NEVER
 from quorum.agents.features import bars_needed
 from quorum.agents.frame import TRADE, WIDTH, Frame, Ints
 from quorum.connectors.archive.folders import MARKET_KINDS
@@ -25,13 +28,17 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.verdicts import PromptPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
 
 MAX_MARKET_EVENTS = 10_000_000
 """Most market events that are held in memory, at about 100 bytes each."""
-SAMPLED = "Candles, equity and drawdown use one price per mark, because {}. Positions and orders are exact."
+SAMPLED = (
+    "Only fills and one price per mark are known, because {}. While a position is open, equity, PnL and drawdown may"
+    " therefore be far off. Cash, positions and orders are exact."
+)
 NO_VOTES = "This run logged only its decisions. Replay it with --log full to see texts, prompts and votes."
 
 
@@ -96,14 +103,18 @@ def _add_archived(timeline: Timeline, run: RunDir, entries: list[Event]) -> str:
         return "the run did not complete"
     facts = summary.run
     timeline.caveats += summary.caveats
-    if not timeline.has_votes or facts.journal_entries != facts.market_events + len(entries):
+    if timeline.has_votes and facts.journal_entries != facts.market_events + len(entries):
         return "the journal is not complete"
     if facts.market_events > MAX_MARKET_EVENTS:
         return f"the run has over {MAX_MARKET_EVENTS:,} market events"
     frames = _archived_frames(run, timeline.book, facts)
     if frames is None:
         return "the run's archive is not on this machine or has changed"
-    free = np.setdiff1d(np.arange(1, facts.journal_entries + 1), [entry.seq for entry in entries], assume_unique=True)
+    if timeline.has_votes:
+        free = np.setdiff1d(np.arange(facts.journal_entries) + 1, [entry.seq for entry in entries], assume_unique=True)
+    else:
+        free = _by_time(np.concatenate([frame.observed_at for frame in frames])[: facts.market_events], timeline.events)
+        timeline.is_sampled = True
     for frame in frames:
         seqs, free = free[: len(frame)], free[len(frame) :]
         if len(seqs):  # an interrupted run ends before its archive
@@ -134,22 +145,33 @@ def _market_digests(inputs: list[Input]) -> list[str]:
 
 
 def _warm_at(book: Book, times: Ints) -> int:
+    if not isinstance(book.strategy.rule, str):
+        return 0  # such a rule has indicators of its own, and its first answer is in the log
     _, firsts = np.unique(times // (book.features.bar_s * NS_PER_S), return_index=True)
     needed = bars_needed(book)
     return times.item(firsts[needed - 1]) if needed <= len(firsts) else times.item(-1) + 1
 
 
-def _add_sampled(timeline: Timeline, run: RunDir, events: list[Event]) -> None:
-    """Add each sampled price at the first logged event that could know it."""
-    try:
-        sampled = run.prices()
-    except ArchiveError:
-        return  # a run that failed has none
+def _by_time(times: Ints, events: list[Event]) -> Ints:
+    """Return estimated positions for market events: in the gap before the first logged event that could know each."""
     seqs, known_at = np.array([(event.seq, event.observed_at) for event in events]).T
-    timeline.last_seq += 1  # for the prices after the last event
+    gap = known_at.searchsorted(times)
+    in_gap = np.arange(len(times)) - gap.searchsorted(gap)
+    estimated: Ints = np.minimum(np.append(0, seqs)[gap] + 1 + in_gap, np.append(seqs, NEVER)[gap])
+    return estimated
+
+
+def _add_sampled(timeline: Timeline, run: RunDir, events: list[Event]) -> None:
+    """Add the report's prices, and those of fills, so that no position is valued at a price from before it opened."""
+    samples = [(fill.observed_at, fill.key, float(fill.price)) for fill in timeline.of(OrderFilled)]
+    with suppress(ArchiveError):  # a run that failed has no prices
+        for name, (times, prices) in run.prices().items():
+            samples += zip(times.tolist(), repeat(name), prices.tolist())
     timeline.is_sampled = True
-    for instrument, (times, prices) in sampled.items():
-        values, zeros = np.zeros((len(times), WIDTH)), np.zeros_like(times)
-        values[:, 0] = prices
-        frame = Frame((instrument,), zeros + TRADE, zeros, times, times, times, values)
-        timeline.add_market(frame, np.append(seqs, timeline.last_seq)[known_at.searchsorted(times)])
+    if samples:
+        at, names, sampled = map(np.array, zip(*sorted(samples), strict=True))
+        instruments, index = np.unique(names, return_inverse=True)
+        values = np.pad(sampled[:, None], ((0, 0), (0, WIDTH - 1)))
+        frame = Frame(tuple(instruments.tolist()), np.full(len(at), TRADE), index, at, at, at, values)
+        timeline.add_market(frame, seqs := _by_time(at, events))
+        timeline.last_seq = max(timeline.last_seq, seqs.item(-1))

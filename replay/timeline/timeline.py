@@ -71,7 +71,7 @@ class Timeline:
         self.has_votes = True
         """False if the log omits questions, votes and the answers of the book's rule."""
         self.is_sampled = False
-        """True if `market` has samples of the prices instead of the journal's market events."""
+        """True if `market` has only samples of the prices, or only estimates of their journal positions."""
         self.revision = 0
         """Grows whenever `events` changes."""
         self.caveats: list[str] = []

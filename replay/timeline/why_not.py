@@ -7,14 +7,16 @@ from typing import Literal
 
 import msgspec
 
+from quorum.agents.rules.sizing import When, proposed_again
+from quorum.agents.strategy import RETRY_S
 from quorum.replay.formats import moment, span
 from quorum.replay.timeline.describe import describe
 from quorum.replay.timeline.state import BookState, InstrumentState
 from quorum.replay.timeline.timeline import Timeline
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRejected, OrderRequested
 
 Stage = Literal["halt", "breaker", "data", "position", "confirmation", "vote", "rule", "risk", "venue"]
@@ -50,12 +52,8 @@ def why_not(timeline: Timeline, seq: int) -> WhyNot:
         if busy := list(_busy(timeline, state, held)):
             obstacles += busy
         else:
-            signals = list(_signals(timeline, book, instrument, held))
-            setbacks = list(_setbacks(timeline, book, seq, held))
-            obstacles += signals + setbacks
-            if not signals and not (obstacles and book.strategy.rule != "ema_cross"):
-                obstacles.append(_waiting_for_rule(book, instrument, held))
-        found[instrument.id] = obstacles
+            obstacles += [*_signals(timeline, book, instrument, held), *_setbacks(timeline, book, state, held)]
+        found[instrument.id] = obstacles or [_waiting_for_rule(book, instrument, held)]
     return WhyNot(seq=seq, at=state.at, instruments=found)
 
 
@@ -129,7 +127,7 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
     overrides = strategy.mode == "override" and signal and voted and signal.confidence >= strategy.override_confidence
     if not isinstance(strategy.rule, str) and not overrides:
         if wanted is None:
-            yield Obstacle("rule", "The rule has not asked for a position yet.", setting="strategy.rule")
+            yield Obstacle("rule", "The rule has not answered yet, or is still warming up.", setting="strategy.rule")
         elif not ruled:
             yield _shown_by("rule", wanted, setting="strategy.rule")
         elif signal and voted == -ruled:
@@ -149,26 +147,38 @@ def _no_vote(book: Book, held: InstrumentState) -> Obstacle:
     return _shown_by("vote", last, "An entry needs a vote for BUY or SELL.", "consensus")
 
 
-def _setbacks(timeline: Timeline, book: Book, seq: int, held: InstrumentState) -> Iterator[Obstacle]:
+def _setbacks(timeline: Timeline, book: Book, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
     """Yield what became of the last attempt to trade."""
     is_advisory = book.strategy.mode == "advisory"
     grounds = held.wanted if is_advisory else held.signal
-    if held.refusal:
+    retried_by = state.at - (RETRY_S + book.features.bar_s) * NS_PER_S
+    if held.refusal and _still_counts(held.refusal, grounds, retried_by):
         limit = held.refusal.limit
         setting = f"risk.{limit}" if limit in book.risk.__struct_fields__ else ""
         yield _shown_by("risk", held.refusal, "That was the last attempt to enter.", setting)
         return
-    recent: list[PositionChanged | OrderRejected] = timeline.up_to(seq, RECENT_ORDERS, (PositionChanged, OrderRejected))
+    recent: list[PositionChanged | OrderRejected] = timeline.up_to(
+        state.seq, RECENT_ORDERS, (PositionChanged, OrderRejected)
+    )
     last = next((event for event in reversed(recent) if event.key == held.instrument), None)
     order = timeline.get(last.order, ("orders",)) if last else None
     if last is None or not isinstance(order, OrderRequested):
         return
-    if isinstance(last, OrderRejected) and order.role == "entry":
-        yield _shown_by("venue", last, "The book waits an hour before it tries again.")
+    if isinstance(last, OrderRejected):
+        if order.role == "entry" and last.observed_at > retried_by:
+            yield _shown_by("venue", last, "The book waits an hour before it tries again.")
     elif (order.protects or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
         until = "the rule turns" if is_advisory else "the next vote"
         closed = f"The {order.role} closed the last position at {moment(last.observed_at)} UTC."
         yield Obstacle("position", f"{closed} The book stays off that side until {until}.", last.id)
+
+
+def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int) -> bool:
+    """Return whether a rejection still holds the book back. One that was due to a halt is explained by that halt."""
+    when = proposed_again(refusal.reason)
+    if when is When.NEW_GROUNDS:
+        return grounds is None or grounds.seq <= refusal.seq
+    return when is not When.EVENT and refusal.observed_at > retried_by
 
 
 def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentState) -> Obstacle:
@@ -178,7 +188,9 @@ def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentState)
         return Obstacle("rule", "Nothing in the log blocks an entry. The book decides again when the next bar closes.")
     fast, slow = f"EMA {book.features.ema_fast}", f"EMA {book.features.ema_slow}"
     if signal and signal.action != "HOLD":
-        needs = f"An entry also needs a bar that closes with {fast} {'above' if signal.action == 'BUY' else 'below'}"
+        needs = (
+            f"The book enters at the next bar that closes with {fast} {'above' if signal.action == 'BUY' else 'below'}"
+        )
         return _shown_by("rule", signal, f"{needs} {slow}.", "features.ema_slow")
-    needs = f"{fast} to cross {'' if instrument.shortable else 'above '}{slow}"
-    return Obstacle("rule", f"An entry needs {needs}.", setting="features.ema_slow")
+    needs = f"{fast} {'above or below' if instrument.shortable else 'above'} {slow}"
+    return Obstacle("rule", f"The book enters at the next bar that closes with {needs}.", setting="features.ema_slow")

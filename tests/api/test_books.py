@@ -16,7 +16,9 @@ import pytest
 
 from quorum.agents.pipeline import Desk
 from quorum.replay.archive.sources import open_archive
+from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
+from quorum.replay.settings import Settings
 from quorum.replay.timeline.reading import read_timeline
 from quorum.replay.timeline.state import BookState
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
@@ -121,3 +123,22 @@ def test_a_damaged_log_is_refused_without_naming_a_path(run: Path, tmp_path: Pat
         answer = server.client().get("/api/v1/books/run:cut/state")
     assert (answer.status_code, str(tmp_path) in answer.text) == (400, False)
     assert "orders.jsonl" in answer.text
+
+
+def test_a_log_of_decisions_values_positions_like_the_full_log(run: Path, tmp_path: Path) -> None:
+    settings = Settings(archive=run.parent / "archive", out=tmp_path, log="decisions", report=False)
+    Run(RunDir(run).book(), settings).run(lambda _: None)
+    thin, full = read_timeline(tmp_path), read_timeline(run)
+    for event in (*full.of(EquityMarked), *full.of(OrderRequested)):
+        shown, true = thin.state_at(event.seq), full.state_at(event.seq)
+        assert (shown.equity, shown.pnl_today) == (true.equity, true.pnl_today)
+
+
+def test_a_run_written_while_the_server_runs_is_listed(run: Path, tmp_path: Path) -> None:
+    shutil.copytree(run, tmp_path / "first")
+    with serving(tmp_path) as server:
+        shutil.copytree(run, tmp_path / "second")
+        assert [each["id"] for each in server.client().get("/api/v1/books").json()["runs"]] == [
+            "run:first",
+            "run:second",
+        ]

@@ -141,6 +141,8 @@ class Factcheck(Agent[FactcheckState]):
             name = source.casefold()
             if self.state.names.get(skeleton(source), name) != name:
                 return "disguised"
+        if event.id in self.state.waiting:  # from the other topic; a person who accepts that id means the first text
+            return "duplicate"
         if not tokens:
             return "empty"
         return "stale" if event.observed_at - event.occurred_at > self.book.text.max_age_s * NS_PER_S else ""

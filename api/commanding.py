@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -44,8 +45,10 @@ class Commander:
     """Sends commands in threads of its own, so that replays and slow readers never delay one."""
 
     def __init__(self, sources: Sources) -> None:
-        self._sources, self._waiting = sources, 0
-        self._threads = ThreadPoolExecutor(2 * MAX_WAITING, "command")
+        self._sources = sources
+        self._waiting: Counter[bool] = Counter()
+        """Commands under way, by whether an operator sent them, so that proposals cannot crowd out a pause."""
+        self._threads = ThreadPoolExecutor(3 * MAX_WAITING, "command")
 
     async def send(
         self, caller: Credential, book: str, kind: type[Command], fields: dict[str, Any], wait_s: float, key: str = ""
@@ -62,7 +65,7 @@ class Commander:
         event = kind(id=id, key=source.name, occurred_at=now, observed_at=now, operator=caller.operator, **fields)
         check(event, now)
         earlier = await self._entry(book, id) if key else 0
-        if self._waiting >= MAX_WAITING:
+        if self._waiting["operate" in caller.scopes] >= MAX_WAITING:
             if kind is not KillSwitchPulled:
                 raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many commands are under way; this was not sent")
             wait_s = 0
@@ -93,10 +96,10 @@ class Commander:
             work = partial(commands.wait_for_effect, kafka, event, seq, time.monotonic() + wait_s)
         else:
             work = partial(commands.command, kafka, event, wait_s, sign=bool(caller.signs_as))
-        self._waiting += 1
+        self._waiting["operate" in caller.scopes] += 1
         try:
             return await asyncio.wrap_future(self._threads.submit(work))
         except (KafkaError, KafkaException) as error:
             raise KafkaError(f"{error}; if the command reached Kafka, it will still take effect") from None
         finally:
-            self._waiting -= 1
+            self._waiting["operate" in caller.scopes] -= 1

@@ -57,9 +57,14 @@ class Sources:
         """When each loaded run was written, and its timeline. The one used last comes last."""
         self._loader = ThreadPoolExecutor(1, "runs")
         self._changed = asyncio.Event()
+        self.skipped: list[str] = []
+        """One sentence for each run in the served folders that cannot be read."""
         for root in runs:
-            if not [self.add_run(folder) for folder in _runs_in(root, MAX_DEPTH)]:
+            if (root / BOOK).is_file():
+                self.add_run(root)
+            elif not any(_runs_in(root, MAX_DEPTH)):
                 raise ArchiveError(f"{root}: contains no run; name the --out folder of `quorum replay`")
+        self.discover()
 
     def all(self) -> list[Source]:
         """Return the live books by name, then the runs."""
@@ -86,11 +91,14 @@ class Sources:
         return self._runs[id]
 
     def discover(self) -> None:
-        """Add the runs that have been written to the served folders since the start."""
+        """Add the runs in the served folders that are new."""
+        self.skipped = []
         with suppress(OSError):
             for folder in (each for root in self._roots for each in _runs_in(root, MAX_DEPTH)):
-                with suppress(ArchiveError):  # it is still being written
+                try:
                     self.add_run(folder)
+                except ArchiveError as error:
+                    self.skipped.append(f"A run is not shown: {str(error).replace(str(folder.resolve()), folder.name)}")
 
     def remove(self, id: str) -> None:
         """Stop serving a run."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from hashlib import sha256
+from hashlib import file_digest, sha256
 from pathlib import Path
 from typing import ClassVar, Literal, Protocol
 
@@ -225,3 +225,12 @@ def log_sha256_of(run_dir: Path) -> str:
     """Return the `log_sha256` of a run, computed from its `SHA256SUMS`; an empty string if there is no such file."""
     sums = run_dir / "log" / SUMS
     return sha256(sums.read_bytes()).hexdigest() if sums.is_file() else ""
+
+
+def matches_sums(run_dir: Path) -> bool:
+    """Return whether the files of a run's log are those that its `SHA256SUMS` lists."""
+    sums = {}
+    for path in (run_dir / "log").glob("[!.]*.jsonl"):
+        with path.open("rb") as file:
+            sums[path.stem] = file_digest(file, "sha256").hexdigest()
+    return digest_of(sums) == log_sha256_of(run_dir)

@@ -266,6 +266,8 @@ class Risk(Agent[RiskState]):
 
     def _ask(self, event: TradeProposed, sizing: Sizing, price: Decimal) -> Event:
         sizing.expires_at = event.observed_at + int(self.limits.confirm_within_s) * NS_PER_S
+        if sizing.side == "sell" and sizing.limit_price:
+            price = max(price, sizing.limit_price)  # it sells for no less
         request = self.emit(
             ConfirmationRequested,
             event,
@@ -288,7 +290,7 @@ class Risk(Agent[RiskState]):
         """Approve a confirmed trade if the position is still the same, cut to what the limits allow now."""
         sizing = self.state.waiting.get(event.confirmation)
         if sizing is None:
-            text = f"confirmation {event.confirmation} came too late or is unknown: nothing was traded"
+            text = f"confirmation {event.confirmation} has no effect: it was answered before, has lapsed, or is unknown"
             yield self.emit(AlertRaised, event, severity="warning", text=text, refuses=event.id)
             return
         denial = self._resize(event.observed_at, sizing)

@@ -20,7 +20,8 @@ from quorum.schemas.fields import LATEST_NS
 MAX_PERIODS = 60
 PERIODS_NS = (60 * NS_PER_MIN, 360 * NS_PER_MIN, *(days * NS_PER_DAY for days in (1, 7, 28, 91, 364, 3640)))
 METHOD = (
-    "A prediction is a BUY or SELL. It is a hit if the price moved that way by the end of its horizon, before costs.",
+    "A prediction is a BUY or SELL. It is a hit if the price has moved that way, before costs.",
+    "That is measured at the first scheduled question after its horizon, so up to `analysts.every_min` later.",
     "Intervals are 95% intervals for the effective sample size, which counts overlapping horizons only once.",
     "The base rate is the accuracy of guessing with the same mix of BUY and SELL over the same horizons.",
 )
@@ -143,6 +144,10 @@ def _notes(kind: str, columns: Columns, wanted: ScoreFilter) -> list[str]:
     notes = list(METHOD)
     if not any(len(table["at"]) for table in columns.outcomes.values()):
         notes.append("The log has no outcomes: no horizon has ended, or the run did not keep them.")
+    timeframes = {each for table in columns.outcomes.values() for each in np.unique(table["timeframe"]).tolist()}
+    if len(timeframes) > 1 and not wanted.timeframe:
+        listed = ", ".join(TIMEFRAMES[each] for each in sorted(timeframes))
+        notes.insert(0, f"These rows mix horizons ({listed}) and cannot be compared; choose one timeframe.")
     if wanted.timeframe:
         notes.append("The timeframe applies to accuracy and calibration, not to answers, latency and cost.")
     if kind == "live":

@@ -10,10 +10,12 @@ from fastapi import APIRouter
 
 from quorum.api.sources import Source, Sources
 from quorum.api.wire import Json, Served, returns
+from quorum.connectors.files.plain import check_plain
 from quorum.replay.report.results import Ended
 from quorum.replay.rundir import SUMMARY
 from quorum.replay.timeline.state import BookState
 from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import ArchiveError
 from quorum.streams.ops.bookview import State
 
 router = APIRouter(prefix="/api/v1", tags=["books"])
@@ -62,7 +64,7 @@ class Books(msgspec.Struct, frozen=True, kw_only=True):
     live: list[LiveBook]
     runs: list[Run]
     problems: list[str]
-    """Reasons why the live books may be out of date or incomplete."""
+    """Reasons why the lists may be out of date or incomplete."""
 
 
 @router.get("/books", **returns(Books))
@@ -97,15 +99,16 @@ def health_of(sources: Sources, source: Source) -> Health | None:
 
 
 def _problems(sources: Sources, shown: set[str]) -> list[str]:
-    problems = [sources.problem] if sources.problem else []
+    problems = [sources.problem, *sources.skipped] if sources.problem else list(sources.skipped)
     if follower := sources.follower:
         for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
-            problems.append(f"Book {name} is not shown: {follower.unreadable.get(name, 'no desk has started it')}.")  # noqa: PERF401
+            problems.append(f"Book {name} is not shown: {follower.unreadable.get(name, 'no desk has started it')}.")
     return problems
 
 
 def _summary(folder: Path) -> RunSummary | None:
     try:
+        check_plain(folder)
         return msgspec.json.decode((folder / SUMMARY).read_bytes(), type=RunSummary)
-    except (OSError, *UNREADABLE):
+    except (ArchiveError, OSError, *UNREADABLE):
         return None

@@ -123,6 +123,8 @@ def _unlike(a: Summary, b: Summary) -> Iterator[str]:
         yield f"The periods differ: A covers {a.start} to {a.end}, and B {b.start} to {b.end}."
     elif input_digests(a) != input_digests(b):
         yield "The runs read different files, so the data may explain a difference."
+    for name in (name for name, run in (("A", a), ("B", b)) if run.stopped):
+        yield f"The ratios, durations and time in the market of {name} cover only the time until it stopped trading."
     if (a.start_equity, a.currency) != (b.start_equity, b.currency):
         yield (
             f"A starts with {a.start_equity:,.2f} {a.currency} and B with {b.start_equity:,.2f} {b.currency}:"

@@ -36,7 +36,7 @@ class Prices:
         self._count = 0
         self._newest_bar = -1
         self.shortest_bar_ns = 0
-        """0 if the instrument has only trades or quotes."""
+        """0 if the instrument has no bars that are as short as the book's."""
 
     def __len__(self) -> int:
         return self._count
@@ -68,8 +68,7 @@ class Prices:
         ticked = np.where(kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
         self._floats[PRICE, lo:hi] = np.where(kind == BAR, values[CLOSE], ticked)
         self._count = hi
-        if BAR in kind:
-            shortest = int(values[INTERVAL_NS, kind == BAR].min())
+        if BAR in kind and (shortest := int(values[INTERVAL_NS, kind == BAR].min())) <= bar_ns:
             self.shortest_bar_ns = min(self.shortest_bar_ns or shortest, shortest)
             own = np.flatnonzero(values[INTERVAL_NS] == bar_ns)
             newest = np.maximum.accumulate(np.append(self._newest_bar, number[own]))

@@ -20,7 +20,7 @@ from quorum.agents.frame import TRADE, WIDTH, Frame, Ints
 from quorum.connectors.archive.folders import MARKET_KINDS
 from quorum.replay.archive.sources import Input, open_archive
 from quorum.replay.collector import gc_paused
-from quorum.replay.log import DERIVED_TOPICS, JOURNAL
+from quorum.replay.log import DERIVED_TOPICS, JOURNAL, matches_sums
 from quorum.replay.replayed import Replayed, local_places
 from quorum.replay.rundir import SUMMARY, RunDir
 from quorum.replay.timeline.timeline import Timeline, seq_of
@@ -39,6 +39,7 @@ SAMPLED = (
     "Only fills and one price per mark are known, because {}. While a position is open, equity, PnL and drawdown may"
     " therefore be far off. Cash, positions and orders are exact."
 )
+CHANGED = "The log does not match its checksums, so nothing shown here can be trusted. Run `quorum audit`."
 NO_VOTES = "This run logged only its decisions. Replay it with --log full to see texts, prompts and votes."
 
 
@@ -68,6 +69,8 @@ def read_timeline(folder: Path) -> Timeline:
         if not timeline.has_votes:
             timeline.first_seq = events[0].seq
             timeline.caveats.append(NO_VOTES)
+        if not matches_sums(folder):
+            timeline.caveats.append(CHANGED)
         add_events(timeline, events)
         if not timeline.market and (why_not := _add_archived(timeline, run, entries)):
             timeline.caveats.append(SAMPLED.format(why_not))

@@ -75,7 +75,7 @@ def test_an_unconfirmed_trade_expires() -> None:
     assert all_of(TradeRejected, scene.send(clock(5.99))) == []
     assert only(TradeRejected, scene.send(clock(6))).reason == "not confirmed in time"
     assert risk_of(scene).state.due == NEVER
-    assert only(AlertRaised, scene.send(confirm(6.1, request.id))).text.endswith("nothing was traded")
+    assert only(AlertRaised, scene.send(confirm(6.1, request.id))).text.endswith("has lapsed, or is unknown")
 
 
 @pytest.mark.parametrize(

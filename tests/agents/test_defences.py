@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from quorum.agents.factcheck import EXCERPT_CHARS, MAX_WAITING, Factcheck
 from quorum.agents.pipeline import Desk
@@ -19,7 +20,7 @@ from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
-from tests.agents.builders import BTC, at, clock, make_book, make_input, tweet
+from tests.agents.builders import BTC, at, clock, make_book, make_input, news, tweet
 from tests.agents.scene import Scene, all_of, only
 
 ROOT = Path(__file__).parents[2]
@@ -203,6 +204,15 @@ def test_a_text_accepted_by_a_person_is_shown_to_the_models() -> None:
     assert (vetted.cause, vetted.text, vetted.key) == (command.id, text.id, "BTC")
     [part] = [part for part in only(VerdictRequested, emitted).prompt if isinstance(part, TextPart)]
     assert (part.cites, part.text) == (text.id, ORDER), "what was screened is what is shown"
+
+
+def test_an_article_cannot_take_the_place_of_a_waiting_post_with_its_id() -> None:
+    scene = scene_of(models=1)
+    scene.market([100.0, 101.0])
+    text = tweet(2, ORDER, 1)
+    assert [fate(scene, text), fate(scene, replace(news(2, HACK), id=text.id))] == ["injection", "duplicate"]
+    prompt = only(VerdictRequested, scene.send(accept(3, text.id))).prompt
+    assert [part.text for part in prompt if isinstance(part, TextPart)] == [ORDER]
 
 
 def test_a_text_rejected_by_a_person_is_discarded_for_good() -> None:

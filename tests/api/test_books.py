@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from decimal import Decimal
@@ -19,7 +20,7 @@ from quorum.replay.archive.sources import open_archive
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
-from quorum.replay.timeline.reading import read_timeline
+from quorum.replay.timeline.reading import CHANGED, read_timeline
 from quorum.replay.timeline.state import BookState
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.accounting import EquityMarked
@@ -142,3 +143,16 @@ def test_a_run_written_while_the_server_runs_is_listed(run: Path, tmp_path: Path
             "run:first",
             "run:second",
         ]
+
+
+def test_edited_and_unreadable_runs_are_reported_and_block_nothing(run: Path, tmp_path: Path) -> None:
+    edited, piped, linked = (shutil.copytree(run, tmp_path / name) for name in ("edited", "piped", "linked"))
+    (edited / "log" / "proposals.jsonl").write_bytes(b"")
+    (linked / "log" / "secret.jsonl").symlink_to("/etc/passwd")
+    with serving(tmp_path, run) as server:
+        (piped / "summary.json").unlink()
+        os.mkfifo(piped / "summary.json")
+        [problem] = server.client().get("/api/v1/books").json()["problems"]
+        assert problem.startswith("A run is not shown: linked/log/secret.jsonl")
+        assert CHANGED in get(server.client(), "run:edited", "state")["caveats"]
+        assert CHANGED not in get(server.client(), "run:demo", "state")["caveats"]

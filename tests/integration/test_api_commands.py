@@ -61,6 +61,8 @@ def test_retries_are_journaled_once_even_in_parallel_and_after_a_restart(kafka: 
 
 def test_a_busy_server_still_sends_a_kill(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     with serving_live(kafka) as server:
+        server.app.state.commander._waiting[False] = commanding.MAX_WAITING
+        assert send(server.person(), "pause")["code"] != 429, "proposals have slots of their own"
         monkeypatch.setattr(commanding, "MAX_WAITING", 0)
         assert [send(server.person(), name)["code"] for name in ("resume", "kill")] == [429, 202]
         wait_for(lambda: bool(entries(kafka, KillSwitchPulled)))

@@ -189,7 +189,7 @@ def test_pending_trades_are_listed_and_answered_by_id_prefix(kafka: Kafka) -> No
         confirmed = patiently("control", "confirm", "btc", "aa")
         assert "bb2 is not open" in patiently("control", "decline", "btc", "bb2", "--reason", "too large").err
     assert confirmed.code == 2
-    assert "confirmation aa1 came too late or is unknown" in confirmed.err, "this desk has not asked for it"
+    assert "confirmation aa1 has no effect" in confirmed.err, "this desk has not asked for it"
     [declined] = entries(kafka, TradeDeclined)
     assert (declined.confirmation, declined.reason) == ("bb2", "too large")
     assert quorum("control", "confirm", "btc").out == "no trade of btc is waiting for approval\n"

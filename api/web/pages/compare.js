@@ -86,14 +86,13 @@ function pager(offset, total) {
 const plain = (value) => (value.startsWith("{") ? value.replace(/":|(?<=,)"/g, " ").replace(/["{}]/g, "") : value);
 const change = (what, a, b) => [h("code.soft", what), " ", name(plain(a)), " → ", h("b", name(plain(b)))];
 
-function difference({ at, type, a, b, fields }, runA, runB) {
+function difference({ at, type, sentence, a, b, fields }, runA, runB) {
   const only = a && b ? null : (a ?? b);
   const { role, model } = a ?? b;
-  const about = only && [only.side ?? only.target ?? only.action, only.quantity, only.key].filter(Boolean);
   return h("li.difference",
     h("div", h("b", format.words(type)), " ", role ?? model, caption(time(at))),
     h("div",
-      only && h("p", h("b", `Only in ${a ? "A" : "B"}: `), about.join(" "), only.reason && caption(only.reason)),
+      only && h("p", h("b", `Only in ${a ? "A" : "B"}: `), sentence),
       fields.map((pair) => h("p", change(pair.field, pair.a, pair.b))),
     ),
     h("div.controls", a && whyLink(a, "Why in A", runA), b && whyLink(b, "Why in B", runB)),

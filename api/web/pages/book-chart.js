@@ -4,12 +4,13 @@ import { bookPath, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, go } from "../lib/route.js";
-import { button, caption, card, empty, legend, select } from "../parts/basics.js";
+import { button, caption, card, caveats, empty, legend, select } from "../parts/basics.js";
 import { chart, points } from "../parts/chart.js";
 import { moveTo } from "./book-slider.js";
 
 const SPANS_S = new Map([["hour", 3600], ["day", 86400], ["week", 7 * 86400], ["month", 30 * 86400]]);
 const LIVE_MAX_AGE_MS = 2000;
+const MAX_MARKERS = 250; // more would cover the candles
 const LEVEL_COLOURS = { stop: "loss", target: "profit" };
 const MARKERS = {
   buy: { shape: "arrowUp", position: "belowBar", colour: "long" },
@@ -17,7 +18,7 @@ const MARKERS = {
   BreakerReset: { shape: "circle", position: "aboveBar", colour: "profit" },
   BookResumed: { shape: "circle", position: "aboveBar", colour: "profit" },
 };
-const HALT = { shape: "square", position: "aboveBar", colour: "loss", size: 1 };
+const HALT = { shape: "square", position: "aboveBar", colour: "loss" };
 
 export async function chartCard({ book, instrument, span = "all" }, moment, isPast) {
   const wanted = { instrument, candles: SPANS_S.has(span) ? 200 : 370, ...period(SPANS_S.get(span), moment) };
@@ -32,17 +33,18 @@ export async function chartCard({ book, instrument, span = "all" }, moment, isPa
   if (!data.candles.time_s.length) return card(title, empty("There are no prices in this period."));
   const cursor = (Math.ceil(moment.state.at / format.NS_PER_S / data.interval_s) - 1) * data.interval_s;
   const onpick = (time, id) => (id ? go({ why: id }) : moveTo(time + data.interval_s));
+  const hidden = [data.markers.length > MAX_MARKERS && "fills", !data.levels && "stops and targets"].filter(Boolean);
   const label = `Chart of ${data.instrument}, equity and drawdown. The log below lists the same events.`;
   return card(title,
     legend(
       ["▲", "long", "Buy"], ["▼", "short", "Sell"], ["—", "loss", "Stop"], ["—", "profit", "Target"],
       ["—", "book", "Limit"], ["■", "loss", "Breaker or halt"], ["●", "profit", "Reset"],
     ),
+    hidden.length > 0 && caveats(`This period has too many ${hidden.join(", ")} to draw. Choose a shorter one.`),
     chart({ label, data, plot, onpick, cursor: isPast ? cursor : null, tall: true }),
     caption(
       "Click a marker to see why, or anywhere else to go there. ",
-      data.markers.some((marker) => marker.count > 1) && "A marker opens the first event of its kind in its candle. ",
-      data.levels === null && "Stops and targets are hidden; choose a shorter period to see them.",
+      data.markers.some((marker) => marker.count > 1) && "A marker opens the first event of its kind in its candle.",
     ),
   );
 }
@@ -58,12 +60,12 @@ function period(spanS, { state, first_at, last_at }) {
 
 function plot({ instrument, interval_s, candles, markers, levels, equity }) {
   const { time_s, open, high, low, close } = candles;
-  const size = markers.length > 100 ? 0.5 : 1;
+  const shown = markers.length > MAX_MARKERS ? markers.filter(({ kind }) => !["buy", "sell"].includes(kind)) : markers;
   const prices = {
     kind: "candles",
     colour: "hold",
     points: time_s.map((time, i) => ({ time, open: open[i], high: high[i], low: low[i], close: close[i] })),
-    markers: markers.map((each) => ({ time: each.time_s, id: each.event, size, ...(MARKERS[each.kind] ?? HALT) })),
+    markers: shown.map((each) => ({ time: each.time_s, id: each.event, ...(MARKERS[each.kind] ?? HALT) })),
     levels: levels?.map(({ order, role, price, start_s, end_s }) => ({
       id: order, from: start_s, to: end_s ?? time_s.at(-1), price: Number(price), colour: LEVEL_COLOURS[role] ?? "book",
     })),

@@ -18,6 +18,7 @@ from quorum.cli.live import acl, conformance, control, letters, live, review, st
 from quorum.cli.live import books as running
 from quorum.cli.output import guard_output
 from quorum.cli.replay import calibration, compare, dataset, demo, record, replay, sweep, whatif, why
+from quorum.cli.venue import venue
 from quorum.schemas.errors import KafkaError, QuorumError
 
 EXIT_CODES = """
@@ -55,6 +56,7 @@ sql.register(app)
 project.register(app)
 live.register(app)
 status.register(app)
+venue.register(app)
 models.register(app)
 calibration.register(models.commands)
 running.register(app)

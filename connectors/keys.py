@@ -112,6 +112,20 @@ def secret_in(variable: str, environment: Mapping[str, str] = os.environ) -> str
     return secret
 
 
+def aws_secret(name: str) -> str:
+    """Return the text of a secret in AWS Secrets Manager. Raises SecretError, which never quotes it."""
+    import boto3  # noqa: PLC0415 - slow to import and rarely needed
+    from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415
+
+    try:
+        text: str = boto3.client("secretsmanager").get_secret_value(SecretId=name).get("SecretString", "")
+    except (BotoCoreError, ClientError) as error:
+        raise SecretError(f"the secret {name} cannot be read: {error}") from None
+    if not text:
+        raise SecretError(f"the secret {name} contains no text")
+    return text
+
+
 def _binding(text: str) -> tuple[str, int, str]:
     found = _BINDING.fullmatch(text)
     if found is None:

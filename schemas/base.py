@@ -108,3 +108,8 @@ def base_of(instrument: str) -> str:
 def quote_of(instrument: str) -> str:
     """Return the quote currency of an instrument: `USD` for `BTC/USD@binance`, an empty string for `SPY@lean`."""
     return instrument.partition("@")[0].partition("/")[2]
+
+
+def venue_of(instrument: str) -> str:
+    """Return the venue of an instrument: `binance` for `BTC/USD@binance`."""
+    return instrument.partition("@")[2]

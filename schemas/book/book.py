@@ -13,6 +13,7 @@ from typing import Annotated, Literal, get_args
 import msgspec
 from msgspec import Meta
 
+from quorum.schemas.book.account import Account
 from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.settings import (
@@ -346,6 +347,8 @@ class Book(Section, frozen=True, kw_only=True):
     `fallback`: ask only offline voters. `hold`: treat it as unanswered. `fail`: stop."""
     operators: dict[Annotated[str, Meta(min_length=1, max_length=64)], str] = {}
     """Public keys (`ssh-ed25519 ...`) of who may command the book, by name. If empty, any writer of `control` may."""
+    accounts: dict[str, Account] = {}
+    """Real accounts by venue, the part after `@` in an instrument's id. If empty, the book trades on paper."""
 
     @property
     def asked(self) -> tuple[str, ...]:

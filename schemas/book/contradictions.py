@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.schemas.base import quote_of
+from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import key_bytes
@@ -29,6 +29,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
     yield from _command_contradictions(book)
     yield from _foreign_quotes(book)
+    yield from _account_contradictions(book)
     yield from _voting_contradictions(book)
 
 
@@ -43,6 +44,24 @@ def _command_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         limit = getattr(book.risk, name, None)
         if not isinstance(limit, (int, float)) or most < limit:
             yield f"risk.may_rise_to.{name}", "is not a limit of `risk`, or is lower than the limit itself"
+
+
+def _account_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    """Yield accounts that do not match the instruments. Paper profits must never size a real order."""
+    venues = {instrument.id: venue_of(instrument.id) for instrument in book.instruments}
+    for venue, account in book.accounts.items():
+        if venue not in venues.values():
+            yield f"accounts.{venue}", f"no instrument's id ends in @{venue}"
+        if (account.kind == "ccxt") != bool(account.exchange):
+            yield f"accounts.{venue}.exchange", "kind ccxt, and no other, needs the id of an exchange, such as binance"
+        if sum(other.name == account.name for other in book.accounts.values()) > 1:
+            yield f"accounts.{venue}", "the account is listed twice; if these are two accounts, give each a `profile`"
+        for instrument in account.other_holdings:
+            if venues.get(instrument) != venue:
+                yield f"accounts.{venue}.other_holdings", f"{instrument} is not one of the book's instruments there"
+    for instrument, venue in venues.items():
+        if book.accounts and venue not in book.accounts:
+            yield "accounts", f"{instrument} has no account, and a book cannot mix paper with real money; add one"
 
 
 def _foreign_quotes(book: Book) -> Iterator[tuple[str, str]]:

@@ -77,6 +77,8 @@ Delay = Annotated[int, Meta(ge=0), within(0, _DAY_S * 1_000)]
 Step = Annotated[Decimal, within(1e-18, 1e9)]
 """Increment of a size or price. One wei is 1e-18 of a coin."""
 Quantity = Annotated[Decimal, within(1e-18, 1e15)]
+Holding = Annotated[Decimal, within(-1e15, 1e15)]
+"""A quantity; negative if short."""
 Multiplier = Annotated[Decimal, within(1e-9, 1e9)]
 Capital = Annotated[Decimal, within(_LEAST, 1e15)]
 Amount = Annotated[Decimal, within(0, 1e12)]

@@ -133,6 +133,17 @@ venue:  # the simulated exchange
   stop_overrun_pct: 50.0  # where stops fill: 0 at the trigger, 100 at the bar's worst price
 
 operators: {{}}  # who may command the book: name and public key (quorum control key)
+
+accounts: {{}}  # real money, by venue (docs/venues.md); {{}}: paper
+  # binance:
+  #   kind: ccxt  # or ib, metatrader
+  #   exchange: binance  # ccxt's id of the exchange
+  #   profile: ""  # tells several accounts at one exchange apart
+  #   max_order_notional: 100  # the executor's own limits; exits always pass
+  #   max_position_notional: 100  # per instrument
+  #   max_orders_per_day: 20  # entries per UTC day
+  #   max_daily_loss: 10  # since midnight UTC
+  #   other_holdings: {{}}  # quantity that is not the book's, by instrument
 """
 _FOR_ANY_BOOK = {
     "asked_says": "models that vote",

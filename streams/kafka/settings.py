@@ -13,7 +13,8 @@ from zlib import crc32
 
 import msgspec
 
-from quorum.schemas.errors import KafkaError
+from quorum.connectors.keys import aws_secret
+from quorum.schemas.errors import KafkaError, SecretError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.monitoring.logs import CLIENT_LOG
 
@@ -156,16 +157,10 @@ class _Login(msgspec.Struct):
 
 def _read_secret(name: str) -> dict[str, str]:
     """Return the password, and the username if the secret contains one. Errors never quote the secret."""
-    import boto3  # noqa: PLC0415 - slow to import and rarely needed
-    from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415
-
     try:
-        answer = boto3.client("secretsmanager").get_secret_value(SecretId=name)
-    except (BotoCoreError, ClientError) as error:
-        raise KafkaError(f"{ENVIRONMENT}PASSWORD_SECRET: the secret {name} cannot be read: {error}") from None
-    text = answer.get("SecretString", "")
-    if not text:
-        raise KafkaError(f"{ENVIRONMENT}PASSWORD_SECRET: the secret {name} contains no text")
+        text = aws_secret(name)
+    except SecretError as error:
+        raise KafkaError(f"{ENVIRONMENT}PASSWORD_SECRET: {error}") from None
     try:
         login = msgspec.json.decode(text, type=_Login)
     except msgspec.DecodeError as error:

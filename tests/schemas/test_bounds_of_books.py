@@ -14,9 +14,11 @@ from quorum.schemas.errors import BookError
 from tests.schemas.numbers import NUMBERS_OF_A_BOOK, Number
 
 PROMPT = {"name": "p", "version": 1, "text": "Vote."}
+LIMITS = ("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss")
 PLAIN: dict[str, Any] = {
     "name": "b",
-    "instruments": [{"id": "X/USD@x"}],
+    "instruments": [{"id": "X/USD@m"}],
+    "accounts": {"m": {"kind": "ib", "other_holdings": {}} | dict.fromkeys(LIMITS, 1)},
     "strategy": {"mode": "advisory"},
     "analysts": {"prompt": PROMPT},
     "models": {"m": {"kind": "trend"}},

@@ -1,0 +1,1 @@
+"""Commands for accounts at real venues."""

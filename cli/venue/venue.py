@@ -1,0 +1,14 @@
+"""`quorum venue`: commands for accounts at real venues."""
+
+from __future__ import annotations
+
+import typer
+
+commands = typer.Typer(
+    help="Check an account at a venue, or simulate a venue.", no_args_is_help=True, rich_markup_mode=None
+)
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands."""
+    app.add_typer(commands, name="venue")

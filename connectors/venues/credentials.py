@@ -1,0 +1,66 @@
+"""Reads an account's keys from the environment or from AWS Secrets Manager.
+
+The names of the variables follow from the exchange that the keys are sent to. So a stranger's book can neither read
+another variable nor send one exchange's key to another.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+
+import msgspec
+
+from quorum.connectors.keys import aws_secret
+from quorum.schemas.book.account import Account
+from quorum.schemas.errors import SecretError
+
+
+class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An account's keys. Parts that the venue does not use are empty."""
+
+    key: str = ""
+    secret: str = ""
+    password: str = ""
+
+    def __repr__(self) -> str:
+        """Return a representation without secrets."""
+        return "Credentials(...)"
+
+    def __rich_repr__(self) -> list[str]:
+        """Return no fields to show."""
+        return []
+
+    @property
+    def secrets(self) -> list[str]:
+        """The parts that are set, longest first."""
+        return sorted(filter(None, (self.key, self.secret, self.password)), key=len, reverse=True)
+
+    def scrub(self, text: str) -> str:
+        """Return a venue's message without the keys, which some venues quote."""
+        for secret in self.secrets:
+            text = text.replace(secret, "***")
+        return text
+
+
+def credentials_of(account: Account, environment: Mapping[str, str] = os.environ) -> Credentials:
+    """Read `QUORUM_VENUE_<ACCOUNT>_KEY`, `_SECRET` and `_PASSWORD`, or the AWS secret that `_SECRET_ID` names.
+
+    Raises SecretError, which never contains a key.
+    """
+    prefix = f"QUORUM_VENUE_{account.name.upper()}_"
+    found = Credentials(*(environment.get(prefix + part, "").strip() for part in ("KEY", "SECRET", "PASSWORD")))
+    if name := environment.get(f"{prefix}SECRET_ID"):
+        if found.secrets:
+            raise SecretError(f"{prefix}SECRET_ID and keys in other {prefix}* variables are both set; keep one")
+        try:
+            found = msgspec.json.decode(aws_secret(name), type=Credentials)
+        except msgspec.DecodeError:
+            raise SecretError(
+                f'the secret {name} must be a JSON object with "key", "secret" and optionally "password"'
+            ) from None
+    if account.kind == "ccxt" and not (found.key and found.secret):
+        raise SecretError(f"the keys are missing: set {prefix}KEY and {prefix}SECRET, or {prefix}SECRET_ID")
+    if not (found.key + found.password).isprintable():  # an HTTP client would quote the header in its error
+        raise SecretError(f"the key of {account.name} contains characters that no key has; check for line breaks")
+    return found

@@ -57,6 +57,8 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Latest time to send the order to the venue; after it, the order expires unsent. 0 means no limit."""
     expires_at: TimeOrZero = 0
     """When the remaining quantity expires; 0 means good till canceled."""
+    post_only: bool = False
+    """Set on limit entries that must not take liquidity. The venue rejects the order if it would trade on arrival."""
 
 
 class CancelRequested(Event, frozen=True, kw_only=True):

@@ -1,0 +1,1 @@
+"""A local venue for testing executors and bots: one matching engine, injected faults, and several wire formats."""

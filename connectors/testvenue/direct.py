@@ -1,0 +1,89 @@
+"""The test venue behind the `Venue` port, without a wire format, for simulations that need thousands of runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from quorum.connectors.testvenue.engine import Engine, RejectedError, Rule
+from quorum.connectors.testvenue.faults import Call, FaultError, Faults
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import (
+    Access,
+    FundingReport,
+    Holdings,
+    Market,
+    OrderReport,
+    Placement,
+    Quote,
+    Refusal,
+    TradeReport,
+)
+
+T = TypeVar("T")
+_REFUSALS: dict[Rule, Refusal] = {
+    "duplicate": Refusal(kind="duplicate", reason="the client order id is in use"),
+    "would_trigger": Refusal(kind="would_trigger", reason="the order would trigger at once"),
+    "would_take": Refusal(kind="would_take", reason="the order would take liquidity"),
+    "funds": Refusal(kind="funds", reason="the balance is too low"),
+}
+
+
+class DirectVenue:
+    """A `Venue` that calls an engine. Several may share one engine, as several executors may share an account."""
+
+    def __init__(self, engine: Engine, faults: Faults | None = None) -> None:
+        self.engine, self.faults = engine, faults or Faults(engine)
+
+    def access(self) -> Access:
+        skew_ms = self._ask("account", lambda: self.engine.skew_ns // 1_000_000)
+        return Access(can_trade=True, can_withdraw=self.engine.can_withdraw, clock_skew_ms=skew_ms)
+
+    def markets(self) -> list[Market]:
+        return list(self.engine.markets.values())
+
+    def prepare(self) -> None:
+        """Leave leverage and margin mode as the engine has them."""
+
+    def quote(self, instrument: str) -> Quote:
+        return self._ask("public", lambda: self.engine.quotes[instrument])
+
+    def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        if any(self.engine.clock() > placement.send_by for placement in placements):
+            return Refusal(kind="late", reason="the time to send the order has passed")
+        try:
+            return self.faults.run("place", lambda: [order.report() for order in self.engine.submit(placements)])
+        except RejectedError as error:
+            return _REFUSALS.get(error.rule) or Refusal(kind="invalid", reason=f"the order breaks the {error} rule")
+        except FaultError as error:
+            if error.symptom in ("rate_limit", "maintenance"):
+                return Refusal(kind="busy", reason=error.symptom, retry_after_s=error.retry_after_s)
+            raise VenueError(f"test venue: {error}") from None
+
+    def cancel(self, placement: Placement, venue_order: str) -> None:
+        self._ask("cancel", lambda: (order := self.engine.find(placement.id)) and self.faults.cancel(order))
+
+    def find(self, placement: Placement) -> OrderReport | None:
+        return self._ask("orders", lambda: order.report() if (order := self.engine.find(placement.id)) else None)
+
+    def open_orders(self) -> list[OrderReport]:
+        return self._ask("orders", lambda: [order.report() for order in self.engine.open_orders()])
+
+    def trades(self, instrument: str, since: int) -> list[TradeReport]:
+        return self._ask("trades", lambda: self.faults.garble(self.engine.trades(instrument, since)))
+
+    def funding(self, instrument: str, since: int) -> list[FundingReport]:
+        payments = self._ask("account", lambda: self.engine.payments)
+        return [payment for payment in payments if payment.instrument == instrument and payment.at >= since]
+
+    def holdings(self) -> Holdings:
+        return self._ask("account", self.engine.holdings)
+
+    def close(self) -> None:
+        """Do nothing, since there is no connection."""
+
+    def _ask(self, call: Call, action: Callable[[], T]) -> T:
+        try:
+            return self.faults.run(call, action)
+        except FaultError as error:
+            raise VenueError(f"test venue: {error}") from None

@@ -259,7 +259,7 @@ TOPICS: tuple[Topic, ...] = (
             lifecycle.SoftwareChanged,
         ),
         written_by=("desk",),
-        read_by=("sequencer", "desk", "gateway", "executor"),
+        read_by=("sequencer", "desk", "gateway", "executor", "venue"),
         key="book",
         partitions=8,
         retention_days=-1,
@@ -291,6 +291,14 @@ TOPICS: tuple[Topic, ...] = (
         partitions=8,
         retention_days=-1,
         compacted=True,
+    ),
+    Topic(
+        name="executors",
+        events=(operations.ExecutorReported,),
+        written_by=("venue",),
+        key="book",
+        partitions=1,
+        retention_days=1,
     ),
     Topic(
         name="progress",

@@ -5,7 +5,7 @@ The desk applies these rules when a change is journaled, the operator's tools be
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -42,10 +42,8 @@ def change_refusal(before: Book, after: Book, held: Mapping[str, Held], free: De
 
     `free` is the cash that can be withdrawn: at most what the book has, without what it owes for short sales.
     """
-    if before.currency != after.currency:
-        return (
-            f"currency: cash and positions are in {before.currency}; retire the book and begin one in {after.currency}"
-        )
+    if reason := _money_refusal(before, after):
+        return reason
     paid_out = subtract(before.cash, after.cash)
     if paid_out > max(free, ZERO):
         most = plain(floor_to_step(max(free, ZERO), CENT))
@@ -66,6 +64,36 @@ def change_refusal(before: Book, after: Book, held: Mapping[str, Held], free: De
             "instruments: the rule tells them apart by their place in the list, so another order could reverse open"
             " positions; add or remove only at the end, or close all positions first"
         )
+    return ""
+
+
+def _money_refusal(before: Book, after: Book) -> str:
+    """Return why the book's history would be that of other money, or an empty string."""
+    if before.currency != after.currency:
+        return (
+            f"currency: cash and positions are in {before.currency}; retire the book and begin one in {after.currency}"
+        )
+    if bool(before.accounts) != bool(after.accounts):
+        return "accounts: a book cannot switch between paper and real money; begin another under a new name"
+    for venue, account in before.accounts.items():
+        if after.accounts.get(venue, account).name != account.name:
+            return f"accounts.{venue}: the book's orders and fills are in {account.name}; begin another book"
+    return ""
+
+
+def sharing_refusal(book: Book, others: Iterable[Book]) -> str:
+    """Return why a book cannot use its accounts beside other books, or an empty string.
+
+    A venue keeps one balance per currency and one position per contract, so two books could not be reconciled.
+    """
+    names = {account.name for account in book.accounts.values()}
+    for other in others:
+        shared = names.intersection(account.name for account in other.accounts.values())
+        if shared and other.name != book.name:
+            return (
+                f"{other.name} already trades in the account {min(shared)}; retire it, or give {book.name} a"
+                " subaccount and a `profile`"
+            )
     return ""
 
 

@@ -71,19 +71,23 @@ class Orchestrator:
         return await self._servers[server].call_tool(tool, arguments or {})
 
     async def get_combined_portfolio(self) -> object:
-        """Return all live books, paper and real alike, with totals by currency and the net notional of each symbol.
+        """Return all live books, with totals by currency and the net notional of each symbol.
 
+        If any book trades real money, paper books are listed but not counted.
         Currencies are not converted. If `unreachable` is not empty, the totals are incomplete.
         """
         accounts, unreachable = await self._accounts()
         totals: dict[str, dict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
         net: dict[str, dict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
         books = []
+        is_real = any(account.real_money and account.status != "retired" for _, account in accounts)
         for server, account in accounts:
             if account.status == "retired":
                 continue
-            shown = ("book", "at", "status", "currency", *MONEY, "positions")
+            shown = ("book", "at", "status", "real_money", "currency", *MONEY, "positions")
             books.append({"server": server} | {name: getattr(account, name) for name in shown})
+            if is_real and not account.real_money:
+                continue
             for name in MONEY:
                 totals[account.currency][name] += getattr(account, name)
             for position in account.positions:

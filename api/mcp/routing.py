@@ -35,6 +35,8 @@ def rank(accounts: Sequence[tuple[str, Account]], symbol: str, target: Direction
     Each account comes with the name of its server. Raises QuorumError if the offers cannot be compared.
     """
     found = [(*each, ticker) for each in accounts for ticker in each[1].tickers if is_named(ticker.instrument, symbol)]
+    if len({account.real_money for _, account, _ in found if account.accepts_orders}) > 1:
+        raise QuorumError(f"some books trade {symbol} on paper and others with real money; choose with `books`")
     newest = max((ticker.priced_at or 0 for _, _, ticker in found), default=0)
     offers, skipped, units, sign = [], [], set(), 1 if target == "long" else -1
     for server, account, ticker in found:

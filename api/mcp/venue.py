@@ -64,7 +64,7 @@ class Venue:
         return f"/books/{book}"
 
     async def get_account(self, book: BookId) -> Account:
-        """Return a book's status, cash, equity, PnL, prices, positions and open orders."""
+        """Return a book's status, cash, equity, PnL, prices, positions, open orders, and whether its money is real."""
         return msgspec.convert(await self._api.get(f"{self._path(book)}/account"), Account)
 
     async def get_ticker(self, book: BookId, symbol: Symbol) -> Ticker:

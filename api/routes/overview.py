@@ -25,7 +25,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     """How a live book is doing now, by the server's clock."""
 
     status: State
-    """Adds `behind` and `no worker` to the status in the log, which cannot know that it has stopped growing."""
+    """Adds `behind`, `no worker` and `no venue` to the status in the log, which cannot know them."""
     now: int
     lag: int | None
     """Journal entries that the desk has not processed."""
@@ -33,6 +33,8 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     """Age of the oldest of its instruments' last prices; null if one has none."""
     is_stale: bool
     """Whether a price is too old for risk to approve an entry."""
+    real_money_at: tuple[str, ...] = ()
+    """Venues at which the book names an account."""
 
 
 class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,6 +95,7 @@ def health_of(sources: Sources, source: Source) -> Health | None:
         status=state.status if status == "running" else status,
         now=now,
         lag=view.lag,
+        real_money_at=view.accounts,
         data_age_ns=max(0, now - priced_at) if priced_at else None,
         is_stale=now - priced_at > state.max_price_age_ns,
     )

@@ -107,3 +107,5 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     positions: list[Position]
     venue_orders: list[VenueOrder]
     open_orders: list[Order]
+    real_money: bool = False
+    """Whether this is a live book that names an account at a venue."""

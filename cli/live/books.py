@@ -226,6 +226,8 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
 
     Sends nothing. Raises BookError if one of them cannot be applied.
     """
+    from quorum.agents.rules.changes import sharing_refusal
+
     names = [book.name for book in books]
     twice = sorted({name for name in names if names.count(name) > 1})
     if twice:
@@ -235,10 +237,16 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
     for book in books:
         if book.name in registry.retired:
             raise BookError(f"{book.name} has been retired, and its name can't be reused; choose another name")
+        if refusal := sharing_refusal(book, [*registry.books, *books]):
+            raise BookError(refusal)
         before = running.get(book.name)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
         lines = [f"  new book; it will start{files}"] if before is None else list(_effects(kafka, before, book))
         sys.stdout.write("\n".join([f"{book.name}:", *(lines or ["  no changes"]), ""]))
+        for venue in book.accounts:
+            sys.stdout.write(
+                f"  REAL MONEY at {venue}, while `quorum worker executor BOOK.yaml --venue {venue}` runs\n"
+            )
         if lines:
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends

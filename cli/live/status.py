@@ -30,8 +30,8 @@ def status(
     """Show state, equity, positions and alerts of all books.
 
     States: running, paused, killed, retired, stopped (an agent failed), no worker (no sequencer runs), behind (the desk
-    lags or is not running). Age is the time since the last journal entry that the desk processed. Today's PnL starts at
-    midnight UTC.
+    lags or is not running), no venue (the executor of a real account is missing or cut off). Age is the time since the
+    last journal entry that the desk processed. Today's PnL starts at midnight UTC.
 
     Reads Kafka at QUORUM_KAFKA_BOOTSTRAP, under QUORUM_KAFKA_NAMESPACE, and changes nothing. Updates until Ctrl-C on a
     terminal; otherwise prints once.
@@ -73,6 +73,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
     return {
         "book": view.book,
         "state": view.state(now),
+        "real_money_at": view.accounts,
         "reason": reason_of(view, now),
         "command": view.command,
         "stopped": view.stopped,

@@ -75,6 +75,8 @@ def _marks(views: Sequence[BookView]) -> Iterator[Text]:
 def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
     """Yield the notes on a book that are printed below the table."""
     name = printable(view.book)
+    if view.accounts:
+        yield Text(f"{name} trades REAL MONEY at {printable(', '.join(view.accounts))}", style="bold yellow")
     if reason := reason_of(view, now):
         yield Text(f"{name}: {printable(reason)}", style="bold red")
     for command in view.pending_commands:
@@ -113,6 +115,8 @@ def reason_of(view: BookView, now: int) -> str:
             return f"no desk has read its journal recently; start one, or wait until it catches up{asked}"
         case "behind":
             return f"the desk is {_age(now - view.entry_at)} and {view.lag:,} entries behind, or not running{asked}"
+        case "no venue":
+            return "; ".join(view.venue_problems(now)) + asked
         case _:
             return ""
 

@@ -54,6 +54,14 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     """When those bars will have closed, if none is missing; 0 if no more are needed."""
 
 
+class ExecutorReported(Event, frozen=True, kw_only=True):
+    """The executor of one of a book's accounts is running. It reports every few seconds; `key` is `BOOK/VENUE`."""
+
+    venue: Name
+    problem: Note = ""
+    """Why it cannot trade normally; empty if it can."""
+
+
 class RecordRefused(Event, frozen=True, kw_only=True):
     """A record was refused: its bytes, its position and the reason."""
 

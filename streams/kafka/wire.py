@@ -22,6 +22,7 @@ __all__ = [
     "CALLS",
     "CONTROL",
     "DEAD_LETTERS",
+    "EXECUTORS",
     "FILLS",
     "JOURNAL",
     "KEYED_BY_BOOK",
@@ -47,6 +48,7 @@ VERDICTS = "verdicts"
 CALLS = "model-calls"
 ORDERS = "orders"
 FILLS = "fills"
+EXECUTORS = "executors"
 PROGRESS = "progress"
 BOOKS = "books"
 SNAPSHOTS = "snapshots"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
 from decimal import Decimal
 from typing import Literal
 
@@ -9,10 +11,12 @@ import msgspec
 
 from quorum.agents.rules.money import ZERO, plain, subtract
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 
 OLD_NS = 10 * NS_PER_S
 """Age in ns above which a book's last entry is old.
@@ -26,7 +30,13 @@ The mark that is due at midnight is made with the first clock entry after it.
 """
 ANSWERED_NS = NS_PER_MIN
 """A desk that has come this far beyond a command, in ns, has processed it."""
-State = Literal["running", "paused", "closing", "killed", "behind", "no worker", "stopped", "retired"]
+SILENT_NS = 30 * NS_PER_S
+"""Age in ns of an executor's last report above which it counts as missing."""
+State = Literal["running", "paused", "closing", "killed", "behind", "no worker", "no venue", "stopped", "retired"]
+
+
+class _Settings(msgspec.Struct):
+    accounts: dict[str, msgspec.Raw] = {}
 
 
 class BookView(msgspec.Struct, kw_only=True):
@@ -75,6 +85,27 @@ class BookView(msgspec.Struct, kw_only=True):
     warm_at: int = 0
     """Expected time at which the book has these bars, in ns."""
     alert: AlertRaised | ProcessingFailed | None = None
+    accounts: tuple[str, ...] = ()
+    """Venues at which the book trades real money."""
+    executors: dict[str, ExecutorReported] = {}
+    """The newest report of each venue's executor."""
+
+    def take_settings(self, event: BookChanged) -> None:
+        """Note what the view needs of new settings, even if a newer version wrote them."""
+        self.has_settings = True
+        with suppress(*UNREADABLE):
+            self.accounts = tuple(msgspec.json.decode(event.settings, type=_Settings).accounts)
+        if event.seq == 1:
+            self.begun_at = event.observed_at
+
+    def venue_problems(self, now: int) -> Iterator[str]:
+        """Yield why orders do not reach the book's accounts at `now`."""
+        for venue in self.accounts:
+            report = self.executors.get(venue)
+            if report is None or now - report.observed_at > SILENT_NS:
+                yield f"no executor reports from {venue}; run `quorum worker executor BOOK.yaml --venue {venue}`"
+            elif report.problem:
+                yield f"executor at {venue}: {report.problem}"
 
     @property
     def lag(self) -> int | None:
@@ -114,6 +145,8 @@ class BookView(msgspec.Struct, kw_only=True):
         is_old = now - self.entry_at > OLD_NS
         if now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
             return "no worker"
+        if not is_old and any(self.venue_problems(now)):
+            return "no venue"
         return "behind" if is_old else self.command or "running"
 
     def profit_today(self, now: int) -> Decimal | None:

@@ -25,12 +25,28 @@ from quorum.schemas.book.book import book_of
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired, SoftwareChanged
-from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
+from quorum.schemas.events.operations import (
+    AlertRaised,
+    ExecutorReported,
+    JournalProcessed,
+    ProcessingFailed,
+    RecordRefused,
+)
 from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import TIMEOUT_S, entries_of, read_back, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, PROGRESS, REQUESTS, Position, position_of
+from quorum.streams.kafka.wire import (
+    CONTROL,
+    DEAD_LETTERS,
+    EXECUTORS,
+    FILLS,
+    JOURNAL,
+    PROGRESS,
+    REQUESTS,
+    Position,
+    position_of,
+)
 from quorum.streams.ops.overview import Overview
 
 MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
@@ -42,7 +58,7 @@ MAX_NOTICES = 200
 SHOWN_BYTES = 300
 POLL_S = 0.02
 Place = tuple[str, int]
-_READ = (JOURNAL, PROGRESS, DEAD_LETTERS, *DERIVED_TOPICS)
+_READ = (JOURNAL, PROGRESS, EXECUTORS, DEAD_LETTERS, *DERIVED_TOPICS)
 _PLACES = [(topic.name, n) for topic in TOPICS if topic.name in _READ for n in range(topic.partitions)]
 _WINDOW = (
     "Prices, texts and verdicts before {} UTC were not loaded (see --history). The highest equity before then is taken"
@@ -143,6 +159,9 @@ class Follower:
             self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
 
     def _on_output(self, event: Event) -> None:
+        if isinstance(event, ExecutorReported):
+            self.overview.apply(event)
+            return
         if isinstance(event, RecordRefused):
             self.dead_letters.append(replace(event, payload=event.payload[:SHOWN_BYTES]))
         elif isinstance(event, AlertRaised | ProcessingFailed) and event not in self.alerts:
@@ -164,8 +183,8 @@ class Follower:
         kafka, bounds = self._kafka, bounds_of(self._kafka, _PLACES)
         starts = {place: low for place, (low, _) in bounds.items()}
         for place, (low, high) in bounds.items():
-            if place[0] in (PROGRESS, DEAD_LETTERS):
-                starts[place] = max(low, high - (MIN_OFFSETS if place[0] == PROGRESS else MAX_NOTICES))
+            if place[0] in (PROGRESS, EXECUTORS, DEAD_LETTERS):
+                starts[place] = max(low, high - (MAX_NOTICES if place[0] == DEAD_LETTERS else MIN_OFFSETS))
         since_ms = max(0, time.time_ns() - self._history_ns) // NS_PER_MS
         asked = [TopicPartition(kafka.name(topic), n, since_ms) for topic, n in _PLACES if topic in (JOURNAL, REQUESTS)]
         for found in self._consumer.offsets_for_times(asked, TIMEOUT_S):

@@ -40,11 +40,11 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
-from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed
+from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed, ProcessingFailed
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, FILLS, JOURNAL, ORDERS, PROGRESS, position_of
+from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILLS, JOURNAL, ORDERS, PROGRESS, position_of
 from quorum.streams.ops.bookview import BookView, day_of
 
 PORTFOLIO = "portfolio"
@@ -52,6 +52,7 @@ ALL = 1 << 62
 NEWEST = {
     BOOKS: ALL,
     PROGRESS: 500,
+    EXECUTORS: 500,
     PORTFOLIO: 2_000,
     "risk-decisions": 2_000,
     ORDERS: 2_000,
@@ -121,9 +122,10 @@ class Overview:
     # One handler per event type
 
     def on_book_changed(self, view: BookView, event: BookChanged) -> None:
-        view.has_settings = True
-        if event.seq == 1:
-            view.begun_at = event.observed_at
+        view.take_settings(event)
+
+    def on_executor_reported(self, view: BookView, event: ExecutorReported) -> None:
+        view.executors[event.venue] = event
 
     def on_book_retired(self, view: BookView, _event: BookRetired) -> None:
         view.retired = True
@@ -232,6 +234,7 @@ def _breaker(event: BreakerTripped | BreakerReset) -> str:
 
 _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
     BookChanged: Overview.on_book_changed,
+    ExecutorReported: Overview.on_executor_reported,
     BookRetired: Overview.on_book_retired,
     JournalProcessed: Overview.on_journal_processed,
     ProcessingFailed: Overview.on_processing_failed,

@@ -71,9 +71,12 @@ class PaperState(msgspec.Struct, frozen=True):
 class PaperBook:
     """One book at the simulated exchange."""
 
-    def __init__(self, name: str, book: Book | None = None) -> None:
-        """Start at the beginning of the journal, which must contain the settings unless `book` is given."""
-        self.name = name
+    def __init__(self, name: str, book: Book | None = None, *, is_live: bool = False) -> None:
+        """Start at the beginning of the journal, which must contain the settings unless `book` is given.
+
+        The orders of a live book with accounts are only counted: a real venue fills them.
+        """
+        self.name, self._is_live, self._is_real = name, is_live, False
         self._exchange: SimulatedExchange | None = None
         self._settings = ""
         if book is not None:
@@ -105,7 +108,7 @@ class PaperBook:
         before, self._exchange = self._exchange, SimulatedExchange(book)
         if before is not None:
             self._exchange.restore(before.snapshot())
-        self._settings = settings_of(book)
+        self._settings, self._is_real = settings_of(book), self._is_live and bool(book.accounts)
         self._instruments = tuple(instrument.id for instrument in book.instruments)
 
     @property
@@ -236,8 +239,9 @@ class PaperBook:
 
     def _execute(self, orders: Iterable[Order]) -> None:
         for order in orders:
-            submit = isinstance(order, OrderRequested)
-            self._queue_answers(self.exchange.submit(order) if submit else self.exchange.cancel(order))  # type: ignore[arg-type]
+            if not self._is_real:
+                submit = isinstance(order, OrderRequested)
+                self._queue_answers(self.exchange.submit(order) if submit else self.exchange.cancel(order))  # type: ignore[arg-type]
             del self._orders[order.id]
             self.orders += 1
 

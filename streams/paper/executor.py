@@ -108,7 +108,7 @@ class PaperExecutor:
         Raises KafkaError if the journal no longer contains the entries that a book needs.
         """
         names = [*self._preset_books, *newest_position(self._kafka, self._partition).seqs]
-        self._books = {name: PaperBook(name, self._preset_books.get(name)) for name in sorted(set(names))}
+        self._books = {name: self._new_book(name) for name in sorted(set(names))}
         accounts = {snapshot_key(name): book for name, book in self._books.items()}
         restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
         places = [(topic, self._partition) for topic in (*self._topics.values(), FILLS)]
@@ -131,6 +131,10 @@ class PaperExecutor:
             )
             for topic in self._topics.values()
         }
+
+    def _new_book(self, name: str) -> PaperBook:
+        preset = self._preset_books.get(name)  # only a rehearsal has one
+        return PaperBook(name, preset, is_live=preset is None)
 
     def _assign(self) -> None:
         places = [
@@ -191,7 +195,7 @@ class PaperExecutor:
         if name in self._retired:
             return None
         if name not in self._books:
-            self._books[name] = PaperBook(name)
+            self._books[name] = self._new_book(name)
             self._new_books.add(name)
         if topic == JOURNAL and name in self._new_books:
             self._new_books.remove(name)

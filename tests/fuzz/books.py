@@ -163,7 +163,11 @@ def _within_bounds(random: Random) -> str:
     book: dict[str, Any] = {"name": "b", "instruments": [{"id": "A/USD@x"}], "strategy": {"mode": "advisory"}}
     for number in random.sample(NUMBERS_OF_A_BOOK, random.choice((1, 2, 5, 20))):
         section, *names = number.path
-        if section in ("models", "budget", "analysts") or "source_weights" in names or number.bounds is None:
+        if (
+            section in ("models", "budget", "analysts", "accounts")
+            or "source_weights" in names
+            or number.bounds is None
+        ):
             continue
         low, high = number.bounds.low, number.bounds.high
         value = random.choice((low, high, low * 1.5, high / 2, low + (high - low) * random.random() ** 20))

@@ -43,7 +43,8 @@ function liveBook({ id, state, health }) {
   ]);
   const waiting = state.confirmations.length;
   const inbox = waiting > 0 && h("a.badge.warn", { href: "#/inbox" }, `${format.plural(waiting, "trade")} to confirm`);
-  return bookCard(id, [badge("live", "info"), statusBadge(health.status), inbox], held, haltButtons(id, health),
+  const real = health.real_money_at.length > 0 && badge("real money", "warn");
+  return bookCard(id, [badge("live", "info"), real, statusBadge(health.status), inbox], held, haltButtons(id, health),
     healthAlarm(health), haltNote(id, state), figures(id, state, health),
   );
 }

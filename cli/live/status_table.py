@@ -43,7 +43,8 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
     for view in views:
         table.add_row(*_row(view, now))
     notes = [note for view in views for note in _notes(overview, view, now)]
-    return Group(table, *_marks(views), *notes)
+    real = [f"{view.book} trades REAL MONEY at {', '.join(view.accounts)}" for view in views if view.accounts]
+    return Group(table, *(Text(printable(line), style="bold yellow") for line in real), *_marks(views), *notes)
 
 
 def _row(view: BookView, now: int) -> list[Text]:
@@ -75,8 +76,6 @@ def _marks(views: Sequence[BookView]) -> Iterator[Text]:
 def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
     """Yield the notes on a book that are printed below the table."""
     name = printable(view.book)
-    if view.accounts:
-        yield Text(f"{name} trades REAL MONEY at {printable(', '.join(view.accounts))}", style="bold yellow")
     if reason := reason_of(view, now):
         yield Text(f"{name}: {printable(reason)}", style="bold red")
     for command in view.pending_commands:
@@ -115,10 +114,8 @@ def reason_of(view: BookView, now: int) -> str:
             return f"no desk has read its journal recently; start one, or wait until it catches up{asked}"
         case "behind":
             return f"the desk is {_age(now - view.entry_at)} and {view.lag:,} entries behind, or not running{asked}"
-        case "no venue":
-            return "; ".join(view.venue_problems(now)) + asked
-        case _:
-            return ""
+        case state:
+            return "; ".join(view.venue_problems(now)) + asked if state == "no venue" else ""
 
 
 def _alert(name: str, alert: AlertRaised | ProcessingFailed) -> Text:

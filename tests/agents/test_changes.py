@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.rules.changes import Held, change_refusal, differences, misnamed, retirement_refusal
+from quorum.agents.rules.changes import Held, change_refusal, differences, misnamed, retirement_refusal, sharing_refusal
 from quorum.schemas.book.book import Book
 from tests.agents.builders import BTC, ETH, make_book
+from tests.streams.accounts import with_account
 
 FREE = Decimal("1234.567")
 CLOSE = "set `closing: true` on it, wait until it is closed, and then"
@@ -100,3 +101,18 @@ def test_differences_are_listed_by_path_regardless_of_instrument_order() -> None
     assert (gone[1], new[0]) == (None, None)
     assert new[1]["tick_size"] == Decimal("0.01")  # type: ignore[index]
     assert list(changes) == ["models.m2"]
+
+
+def test_a_book_stays_on_paper_or_in_its_account() -> None:
+    paper = make_book([BTC])
+    real = with_account(paper)
+    assert "cannot switch between paper and real" in change_refusal(paper, real, {}, FREE)
+    assert "cannot switch between paper and real" in change_refusal(real, paper, {}, FREE)
+    assert "fills are in binance;" in change_refusal(real, with_account(paper, profile="other"), {}, FREE)
+    assert not change_refusal(real, with_account(paper, max_daily_loss=5), {}, FREE)
+
+
+def test_two_books_cannot_share_an_account() -> None:
+    first = with_account(make_book([BTC]), "first")
+    assert "first already trades in the account binance" in sharing_refusal(with_account(first, "second"), [first])
+    assert not sharing_refusal(first, [first, with_account(first, "second", profile="other"), make_book([BTC])])

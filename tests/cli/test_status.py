@@ -19,7 +19,7 @@ from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.overview import Overview
 from tests.agents.builders import BTC, at
@@ -163,3 +163,16 @@ def test_an_unknown_kafka_setting_is_reported_in_one_sentence(monkeypatch: pytes
     result = quorum("status", "--once")
     assert (result.code, result.out) == (KafkaError.exit_code, "")
     assert result.err.startswith("quorum: QUORUM_KAFKA_BOOTSTRAPS is not a setting")
+
+
+def test_shows_real_money_and_an_executor_that_is_missing_or_cut_off() -> None:
+    overview = Overview()
+    overview.apply(event(BookChanged, 1, settings='{"accounts": {"binance": {}}}'))
+    overview.apply(processed(20))
+    overview.at_end_of_journal({"b": 20}, NOW)
+    assert "b trades REAL MONEY at binance" in shown(overview)
+    assert "no executor reports from binance" in shown(overview)
+    for minute, problem, state in ((19, "", "no venue"), (20, "", "running"), (20, "timed out", "no venue")):
+        overview.apply(event(ExecutorReported, minute, venue="binance", problem=problem))
+        assert books(overview)[0]["state"] == state
+    assert books(overview)[0]["reason"] == "executor at binance: timed out"

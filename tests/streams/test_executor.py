@@ -20,6 +20,7 @@ from quorum.schemas.events.operations import StateSaved
 from quorum.streams.paper import account as paper
 from quorum.streams.paper.account import Offsets, Order, PaperBook
 from tests.replay.test_exchange_properties import Case, cases
+from tests.streams.accounts import with_account
 from tests.streams.papers import History, kinds, replayed, simulate
 
 
@@ -264,3 +265,12 @@ def test_rejects_a_damaged_snapshot_without_side_effects(history: History) -> No
     assert book.seq == 0
     assert book.restore(saved)
     assert book.seq == topics.book.seq > 0
+
+
+def test_a_book_with_an_account_is_simulated_except_live(history: History) -> None:
+    real = with_account(history.book)
+    assert feed(PaperBook(real.name, real), history) == in_one_pass(history)
+    restored = PaperBook(real.name, is_live=True)
+    assert restored.restore(PaperBook(real.name, real).saved(Offsets()))
+    for live in (PaperBook(real.name, real, is_live=True), restored):
+        assert feed(live, history) == []

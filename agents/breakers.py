@@ -17,7 +17,7 @@ import numpy as np
 from quorum.agents.agent import NEVER, Agent, Handler, State
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.rules.invariants import broken_by, implausible
+from quorum.agents.rules.invariants import broken_by, implausible, misadjusted
 from quorum.agents.rules.limits import equity_of, fall_pct
 from quorum.agents.rules.money import ZERO, add, subtract
 from quorum.agents.rules.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, PEAK, Limits
@@ -33,7 +33,7 @@ from quorum.schemas.events.decisions import (
     ConsensusReached,
     RuleFailed,
 )
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import Booking, OrderFilled, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 
 _RESETS = {"daily_loss": "new_day", "backlog": "caught_up"}
@@ -136,6 +136,7 @@ class Breakers(Agent[BreakersState]):
         return {
             ClockTicked: self.on_clock_ticked,
             OrderFilled: self.on_order_filled,
+            PositionAdjusted: self.on_position_adjusted,
             PositionChanged: self.on_position_changed,
             ConsensusReached: self.on_consensus_reached,
             ConsensusFailed: self.on_consensus_failed,
@@ -213,6 +214,10 @@ class Breakers(Agent[BreakersState]):
         price, tick = float(self._portfolio.prices[k]), float(self.book.instruments[k].tick_size)
         return self._on_broken(event, implausible(event, price, tick))
 
+    def on_position_adjusted(self, event: PositionAdjusted) -> list[Event]:
+        """Block new positions after an adjustment that opens a position. It is still booked."""
+        return self._on_broken(event, misadjusted(event, self._portfolio.quantity(self.index_of[event.key])))
+
     def _on_broken(self, event: Event, broken: str) -> list[Event]:
         """Block new positions until an operator resumes the book, if `broken` describes a problem."""
         if not broken or "invariant" in self.state.tripped:
@@ -235,16 +240,19 @@ class Breakers(Agent[BreakersState]):
         self._settle()
         return msgspec.structs.replace(tripped, reason=reason)
 
-    def on_stray_fill(self, event: OrderFilled) -> list[Event]:
+    def on_stray_fill(self, event: Booking) -> list[Event]:
         """Block new positions after a fill in an instrument outside the book, until an operator resumes the book."""
         return self._unbooked(event, "the book does not trade that; close it at the venue")
 
-    def on_forgotten_fill(self, event: OrderFilled) -> list[Event]:
+    def on_forgotten_fill(self, event: Booking) -> list[Event]:
         """Block new positions after a fill that may have been booked long ago, until an operator resumes the book."""
         return self._unbooked(event, "that is older than all fills that the book remembers; compare the position")
 
-    def _unbooked(self, event: OrderFilled, reason: str) -> list[Event]:
-        text = f"a fill was not booked ({event.side} {event.quantity} {event.key}): {reason}"
+    def _unbooked(self, event: Booking, reason: str) -> list[Event]:
+        if isinstance(event, OrderFilled):
+            text = f"a fill was not booked ({event.side} {event.quantity} {event.key}): {reason}"
+        else:
+            text = f"{type(event).__name__} {event.id} was not booked ({event.key}): {reason}"
         return self._halt(event, "invariant", text)
 
     def _halt(self, event: Event, rule: Breaker, text: str) -> list[Event]:
@@ -259,6 +267,8 @@ class Breakers(Agent[BreakersState]):
         limit, state = self.book.breakers.max_losing_streak, self.state
         k = self.index_of[event.instrument]
         trade = state.trades[k]
+        if event.reason == "funding" and not trade.side:  # its trade has been counted
+            return []
         trade.pnl = subtract(add(trade.pnl, event.realised_pnl), event.fee)
         side = (event.quantity > ZERO) - (event.quantity < ZERO)
         if trade.side in (side, 0):

@@ -377,6 +377,8 @@ class Orders(Agent[OrdersState]):
         Once a stop or a target has traded, the rest of the entry is canceled.
         """
         order, index = self.known(event.order), self.index_of[event.instrument]
+        if event.reason:
+            self._turn(index, event.quantity)
         answers: list[Event] = []
         if order is not None and order.role == "entry" and event.quantity:
             answers = self._protect(event, event.order, order)

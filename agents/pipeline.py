@@ -8,6 +8,7 @@
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
+    FundingPaid, PositionAdjusted ─▶ portfolio ─ PositionChanged
 
 An event goes to every agent that handles its type, in the order of `Desk.agents`. Each answer is dispatched in the same
 way, with everything that follows from it, before the next answer. Market data is applied by `agents.bulk.desk`, which
@@ -45,7 +46,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import Command
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import Booking, OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
 
 MAX_ANSWERS = 10_000
@@ -109,12 +110,15 @@ class Desk(BulkDesk):
         if event in self._seen:
             return []
         self._seen.add(event)
-        if type(event) is OrderFilled:
-            if event.id in self._fills.booked:
+        if isinstance(event, Booking):
+            seen = self._fills if type(event) is OrderFilled else self._payments
+            if event.id in seen.booked:
                 return []
-            if event.occurred_at <= self._fills.forgotten_at and self.orders.known(event.order) is None:
+            if event.occurred_at <= seen.forgotten_at and not (
+                type(event) is OrderFilled and self.orders.known(event.order)
+            ):
                 return self.follow(self.breakers.on_forgotten_fill(event))
-            self._fills.add(event)
+            seen.add(event)
         refused = self.authority.refuse(event) if isinstance(event, Command) else None
         return self.follow(self.handle(event) if refused is None else [refused])
 

@@ -11,6 +11,7 @@ from decimal import Context, Decimal
 
 import msgspec
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, State
@@ -34,7 +35,7 @@ from quorum.schemas.base import NS_PER_MIN, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
 
 AVERAGE = Context(prec=20, rounding=CONTEXT.rounding)
 """Context for average prices: 20 significant digits, so that average price times quantity gives the cost to the
@@ -97,21 +98,44 @@ class Portfolio(Agent[PortfolioState]):
         self.exposures[index] = float(state.positions[index].quantity) * self._multipliers[index]
 
     def handlers(self) -> Mapping[type[Event], Handler]:
-        """Return handlers for fills, and for the clock that triggers marks."""
-        return {OrderFilled: self.on_order_filled, ClockTicked: self.on_clock_ticked}
+        """Return handlers for all that the venue books, and for the clock that triggers marks."""
+        return {
+            OrderFilled: self.on_order_filled,
+            PositionAdjusted: self.on_position_adjusted,
+            FundingPaid: self.on_funding_paid,
+            ClockTicked: self.on_clock_ticked,
+        }
 
     def on_order_filled(self, event: OrderFilled) -> tuple[Event]:
-        """Book a fill. The part that closes realizes PnL at average cost, the part that opens adds to the cost."""
+        """Book a fill and its fee."""
         state = self.state
+        realised = self._trade(event, event.quantity if event.side == "buy" else negative(event.quantity))
+        state.cash, state.fees = subtract(state.cash, event.fee), add(state.fees, event.fee)
+        return (self._changed(event, event.order, realised, event.fee),)
+
+    def on_position_adjusted(self, event: PositionAdjusted) -> tuple[Event]:
+        """Book an adjustment as a trade without a fee."""
+        changed = self._changed(event, event.order or event.id, self._trade(event, event.quantity))
+        return (replace(changed, reason=event.reason),)
+
+    def on_funding_paid(self, event: FundingPaid) -> tuple[Event]:
+        """Book funding as realized PnL, even if the position has been closed since."""
+        state = self.state
+        state.cash, state.realised = subtract(state.cash, event.amount), subtract(state.realised, event.amount)
+        return (replace(self._changed(event, event.id, negative(event.amount)), reason="funding"),)
+
+    def _trade(self, event: OrderFilled | PositionAdjusted, change: Decimal) -> Decimal:
+        """Exchange cash for a signed quantity. Return the PnL that the closing part realizes at average cost."""
+        state, i = self.state, self.index_of[event.key]
+        notional = multiply(multiply(change, event.price), self.book.instruments[i].multiplier)
+        realised = change_position(state.positions[i], change, notional)
+        state.cash, state.realised = subtract(state.cash, notional), add(state.realised, realised)
+        return realised
+
+    def _changed(self, event: Event, order: str, realised: Decimal, fee: Decimal = ZERO) -> PositionChanged:
+        """Return the position and the accounts after `event` was booked."""
         i = self.index_of[event.key]
-        position = state.positions[i]
-        multiplier = self.book.instruments[i].multiplier
-        change = event.quantity if event.side == "buy" else negative(event.quantity)
-        notional = multiply(multiply(change, event.price), multiplier)
-        realised = _apply(position, change, notional)
-        state.cash = subtract(subtract(state.cash, notional), event.fee)
-        state.realised = add(state.realised, realised)
-        state.fees = add(state.fees, event.fee)
+        position, multiplier = self.state.positions[i], self.book.instruments[i].multiplier
         self._refresh(i)
         quantity = position.quantity
         cash, total_realised, total_fees = self._accounts
@@ -122,16 +146,16 @@ class Portfolio(Agent[PortfolioState]):
             occurred_at=0,
             observed_at=0,
             instrument=event.key,
-            order=event.order,
+            order=order,
             quantity=plain(quantity),
             average_price=plain(average),
             realised_pnl=plain(realised),
-            fee=plain(event.fee),
+            fee=plain(fee),
             cash=cash,
             total_realised_pnl=total_realised,
             total_fees=total_fees,
         )
-        return (self.derive(changed, event),)
+        return self.derive(changed, event)
 
     def on_clock_ticked(self, event: ClockTicked) -> Iterator[Event]:
         """Mark the book at each boundary of the interval after the first clock tick."""
@@ -215,7 +239,7 @@ class Portfolio(Agent[PortfolioState]):
         return total
 
 
-def _apply(position: Position, change: Decimal, notional: Decimal) -> Decimal:
+def change_position(position: Position, change: Decimal, notional: Decimal) -> Decimal:
     """Change a position by a signed quantity with its signed notional. Return the PnL that this realizes."""
     held, cost = position.quantity, position.cost
     total = add(held, change)

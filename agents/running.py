@@ -8,7 +8,7 @@ refused.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 
@@ -23,13 +23,16 @@ from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.control import BookChangeRequested, BookRetirementRequested
-from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+from quorum.schemas.events.execution import (
+    Booking,
+    OrderAnswer,
+)
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, BookRetired
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 AUTHOR = "settings"
-OF_INSTRUMENTS = {*MARKET_EVENTS, OrderAccepted, OrderFilled, OrderRejected, OrderCanceled, OrderExpired}
+OF_INSTRUMENTS = {*MARKET_EVENTS, *get_args(OrderAnswer | Booking)}
 """Event types that mean nothing without their instrument."""
 RETIRED = "the book has been retired; begin another under a new name"
 
@@ -78,7 +81,7 @@ class RunningBook:
                 return ()  # its first settings were refused
             raise StoppedError(AUTHOR, first.id, first.seq, "the journal does not begin with the book's settings")
         if type(first) in OF_INSTRUMENTS and not self._trades(first.key):  # sent before the instrument left
-            return desk.follow(desk.breakers.on_stray_fill(first)) if type(first) is OrderFilled else ()
+            return desk.follow(desk.breakers.on_stray_fill(first)) if isinstance(first, Booking) else ()
         if type(first) in MARKET_EVENTS:
             return desk.apply_frame(Frame.of_events(entries, desk.features.instruments), first.seq)
         return () if self.is_retired else desk.apply(first)

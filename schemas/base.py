@@ -107,7 +107,7 @@ def base_of(instrument: str) -> str:
 
 def quote_of(instrument: str) -> str:
     """Return the quote currency of an instrument: `USD` for `BTC/USD@binance`, an empty string for `SPY@lean`."""
-    return instrument.partition("@")[0].partition("/")[2]
+    return instrument.partition("@")[0].partition("/")[2].partition(":")[0]
 
 
 def venue_of(instrument: str) -> str:

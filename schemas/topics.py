@@ -133,6 +133,8 @@ TOPICS: tuple[Topic, ...] = (
             execution.OrderFilled,
             execution.OrderCanceled,
             execution.OrderExpired,
+            execution.FundingPaid,
+            execution.PositionAdjusted,
         ),
         written_by=("executor", "venue"),
         read_by=("sequencer", "executor", "venue"),

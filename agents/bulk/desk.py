@@ -54,6 +54,8 @@ class Saved(msgspec.Struct, frozen=True):
     instruments: tuple[str, ...] = ()
     """The book's instruments when the snapshot was taken, in the book's order."""
     fills: SeenFills = msgspec.field(default_factory=SeenFills)
+    payments: SeenFills = msgspec.field(default_factory=SeenFills)
+    """Funding and adjustments. They are kept apart, so that hourly funding does not push out the fills."""
 
 
 class BulkDesk(ABC):
@@ -79,7 +81,7 @@ class BulkDesk(ABC):
         )
         self._applies_answers = False
         """Whether recorded answers are used. A scan then handles the clock ticks of analysts, strategy and outcomes."""
-        self._seen, self._fills = SeenEntries(), SeenFills()
+        self._seen, self._fills, self._payments = SeenEntries(), SeenFills(), SeenFills()
         self.due = NEVER
         """Time of the next clock tick that an agent needs, in ns."""
         self.loud_due = NEVER
@@ -273,7 +275,7 @@ class BulkDesk(ABC):
     def snapshot(self) -> bytes:
         """Encode the whole state. Equal states encode to equal bytes."""
         agents = {agent.name: agent.snapshot() for agent in self.agents}
-        saved = Saved(agents, self._seen.newest(), self.features.instruments, self._fills)
+        saved = Saved(agents, self._seen.newest(), self.features.instruments, self._fills, self._payments)
         return msgspec.msgpack.encode(saved)
 
     def restore(self, data: bytes) -> None:
@@ -284,6 +286,7 @@ class BulkDesk(ABC):
                 agent.restore(saved.agents[agent.name], saved.instruments)
         self._gather()
         self._seen, self._fills, self.asked = SeenEntries(saved.seen), saved.fills, 0
+        self._payments = saved.payments
         self._look_ahead()
 
     def adapt(self, before: Book) -> None:

@@ -110,8 +110,11 @@ def _instrument_refusal(before: Instrument, after: Instrument | None, held: Held
         return f"cannot leave the book with {held}; {close_first} take it out"
     if before.multiplier != after.multiplier:
         return f"the multiplier cannot change with {held}; {close_first} change it"
+    for name in ("kind", "leverage", "margin_mode", "maintenance_margin_pct", "expiry"):
+        if getattr(before, name) != getattr(after, name):
+            return f"`{name}` cannot change with {held}; {close_first} change it"
     sizes = [magnitude(held.quantity), *([before.lot_size] if held.orders else [])]  # working orders fill in old lots
-    if any(remainder(size, after.lot_size) for size in sizes):
+    if before.lot_size != after.lot_size and any(remainder(size, after.lot_size) for size in sizes):
         return f"the lot size cannot become {plain(after.lot_size)} with {held}; {close_first} change it"
     return ""
 

@@ -12,7 +12,7 @@ from quorum.agents.portfolio import PortfolioState
 from quorum.agents.rules.money import ZERO, add, magnitude, subtract
 from quorum.agents.rules.order import SIGN, Order
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderFilled, PositionAdjusted
 
 MOST_MOVE = 2
 """Maximum ratio between a fill's price and the last price, in either direction."""
@@ -23,7 +23,11 @@ def broken_by(event: PositionChanged, order: Order | None, accounts: PortfolioSt
 
     `order` is the order that filled, or None if the book does not know it. `start` is the book's starting cash.
     """
-    held = event.quantity
+    broken = "" if event.reason else _broken_by_fill(order, event.quantity)
+    return broken or ("" if is_conserved(accounts, start) else "cash and positions do not add up to the fills")
+
+
+def _broken_by_fill(order: Order | None, held: Decimal) -> str:
     if order is None:
         return "an order filled that the book does not know"
     is_on_its_side = held * SIGN[order.side] > ZERO  # otherwise the entry filled before the old position's exit
@@ -33,7 +37,15 @@ def broken_by(event: PositionChanged, order: Order | None, accounts: PortfolioSt
         return f"an order that may only reduce led to a position of {held}"
     if order.role == "entry" and order.has_lost("stop"):
         return f"the venue keeps no stop for a position of {held}"
-    return "" if is_conserved(accounts, start) else "cash and positions do not add up to the fills"
+    return ""
+
+
+def misadjusted(event: PositionAdjusted, held: Decimal) -> str:
+    """Return what is wrong with an adjustment of the position `held`: it may not open one, which would have no stop."""
+    after = add(held, event.quantity)
+    if after and after * held <= ZERO:
+        return f"an adjustment for {event.reason} turned a position of {held} into {after}"
+    return ""
 
 
 def implausible(fill: OrderFilled, price: float, tick: float) -> str:

@@ -11,7 +11,7 @@ import msgspec
 from quorum.agents.outcomes import Observation
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConsensusReached
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import Booking
 from quorum.schemas.topics import identity
 
 MAX_SEEN = 8192
@@ -38,7 +38,7 @@ class SeenFills(msgspec.Struct):
     forgotten_at: int = 0
     """Latest time at the venue of all forgotten fills, in ns."""
 
-    def add(self, fill: OrderFilled) -> None:
+    def add(self, fill: Booking) -> None:
         """Remember a fill."""
         self.booked[fill.id] = fill.occurred_at
         if len(self.booked) > 2 * MAX_FILLS:

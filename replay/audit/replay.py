@@ -30,11 +30,19 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, StoppedError
-from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+from quorum.schemas.events.execution import (
+    FundingPaid,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    PositionAdjusted,
+)
 from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
-FILLS = (OrderAccepted, OrderRejected, OrderFilled, OrderCanceled, OrderExpired)
+FILLS = (OrderAccepted, OrderRejected, OrderFilled, OrderCanceled, OrderExpired, FundingPaid, PositionAdjusted)
 
 
 class Repeated:

@@ -109,6 +109,8 @@ class TradingWatch:
             handler(event)
 
     def _on_position_changed(self, event: PositionChanged) -> None:
+        if event.reason == "funding":
+            return
         at = event.observed_at
         if not self._open and self._last_fill:
             self._longest_pause = max(self._longest_pause, at - self._last_fill)

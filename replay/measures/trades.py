@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from decimal import Decimal
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, get_args
 
 import numpy as np
 
@@ -21,7 +21,7 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
 
 EQUITY_STEP = Decimal("0.00000001")
 
@@ -33,6 +33,13 @@ class Fill(NamedTuple):
     position: PositionChanged
     equity: Decimal
     """Cash and positions after the fill: this instrument at the fill's price, others at their last mark."""
+
+
+class Adjustment(NamedTuple):
+    """Funding or an adjustment, and the position after it."""
+
+    event: FundingPaid | PositionAdjusted
+    position: PositionChanged
 
 
 class RoundTrip(NamedTuple):
@@ -49,7 +56,7 @@ class RoundTrip(NamedTuple):
     exit_price: Decimal | None
     """Average price of the fills that reduced the position; None if there are none."""
     gross: Decimal
-    """Realized result before fees."""
+    """Realized result before fees, after funding and dust."""
     fees: Decimal
     entry_notional: Decimal
     entry_orders: tuple[str, ...]
@@ -87,20 +94,25 @@ def iso(ns: int) -> str:
     return f"{np.datetime_as_string(np.datetime64(ns, 'ns'), unit=unit)}Z"
 
 
-def read_fills(run: RunDir, book: Book, prices: Prices) -> Iterator[Fill]:
-    """Yield every fill in order, with the position and the book's equity after it.
+def read_bookings(run: RunDir, book: Book, prices: Prices) -> Iterator[Fill | Adjustment]:
+    """Yield every fill, payment of funding and adjustment, in order.
 
     Raises ArchiveError if the log accounts for a fill that its journal does not contain.
     """
     worth = _Worth(book, prices)
-    fills = run.events(JOURNAL, OrderFilled)
+    fills: Iterator[Booking] = run.events(JOURNAL, *get_args(Booking))
     for position in run.events("portfolio", PositionChanged):
         fill = next((fill for fill in fills if fill.id == position.cause), None)
         if fill is None:
             raise ArchiveError(
                 f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
             )
-        yield Fill(fill, position, worth.after(fill, position))
+        worth.hold(position)
+        yield (
+            Fill(fill, position, worth.after(fill, position))
+            if isinstance(fill, OrderFilled)
+            else Adjustment(fill, position)
+        )
 
 
 class _Worth:
@@ -111,10 +123,12 @@ class _Worth:
         self.prices = prices
         self.open: dict[str, PositionChanged] = {}
 
-    def after(self, fill: OrderFilled, position: PositionChanged) -> Decimal:
+    def hold(self, position: PositionChanged) -> None:
         self.open[position.instrument] = position
         if not position.quantity:
             del self.open[position.instrument]
+
+    def after(self, fill: OrderFilled, position: PositionChanged) -> Decimal:
         worth = position.cash
         for held in self.open.values():
             price = fill.price if held is position else self._last_price(held, fill.occurred_at)
@@ -130,7 +144,7 @@ class _Worth:
 class _Building:
     """A round trip in progress."""
 
-    def __init__(self, fill: Fill, side: Literal["long", "short"]) -> None:
+    def __init__(self, fill: Fill | Adjustment, side: Literal["long", "short"]) -> None:
         self.instrument = fill.position.instrument
         self.side = side
         self.opened_at = fill.event.occurred_at
@@ -211,6 +225,27 @@ class Ledger:
                 self._building[instrument] = _Building(fill, "long" if after > 0 else "short")
             self._building[instrument].add(event, opening, position.fee * opening / event.quantity, abs(after))
         self._follow_market(event.occurred_at)
+
+    def adjust(self, adjustment: Adjustment) -> None:
+        """Add funding or an adjustment to its round trip. Funding that arrives late belongs to the one before."""
+        event, position = adjustment
+        name, after, at = position.instrument, position.quantity, event.occurred_at
+        building = self._building.get(name)
+        if isinstance(event, FundingPaid) and (building is None or at < building.opened_at):
+            for i in reversed(range(len(self.closed))):
+                trip = self.closed[i]
+                if trip.instrument == name and trip.opened_at <= at:
+                    self.closed[i] = trip._replace(gross=trip.gross + position.realised_pnl)
+                    return
+        if building is not None:
+            building.gross += position.realised_pnl
+            if not after or (after > 0) != (building.side == "long"):
+                self.closed.append(self._building.pop(name).done(at, self._multiplier[name]))
+        if after and name not in self._building:  # an executor's mistake, which has tripped a breaker
+            building = self._building[name] = _Building(adjustment, "long" if after > 0 else "short")
+            building.most = building.added = abs(after)
+            building.added_value = abs(after) * position.average_price
+        self._follow_market(at)
 
     def _follow_market(self, at: int) -> None:
         if self._building and self._in_market_since is None:

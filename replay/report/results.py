@@ -28,7 +28,7 @@ from quorum.replay.measures.decisions import (
 from quorum.replay.measures.marks import Marks, Priced, curve_of, marks_of, marks_until
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.replay.measures.standstill import Stop, TradingWatch
-from quorum.replay.measures.trades import Fill, Ledger, iso, read_fills
+from quorum.replay.measures.trades import Adjustment, Fill, Ledger, iso, read_bookings
 from quorum.replay.rundir import Prices, RunDir
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
@@ -131,8 +131,9 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     start, end = int(marks.times[0]), int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
     reasons = Reasons.read(run, {position.order for position in run.events("portfolio", PositionChanged)})
-    fills = list(read_fills(run, book, prices))
-    ledger = _ledger(book, fills, reasons)
+    bookings = list(read_bookings(run, book, prices))
+    fills = [each for each in bookings if isinstance(each, Fill)]
+    ledger = _ledger(book, bookings, reasons)
     instruments = tuple(instrument.id for instrument in book.instruments)
     held = buy_and_hold(marks.times, prices, instruments, float(book.cash), book.venue.taker_bps)
     curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
@@ -210,9 +211,12 @@ def _read_marks(run: RunDir, book: Book, priced: Priced, started_at: object) -> 
     return marks_of(run.events("portfolio", EquityMarked), book, first, priced)
 
 
-def _ledger(book: Book, fills: list[Fill], reasons: Reasons) -> Ledger:
+def _ledger(book: Book, bookings: list[Fill | Adjustment], reasons: Reasons) -> Ledger:
     ledger = Ledger(book)
-    for fill in fills:
-        ledger.add(fill)
-        ledger.stops.add(fill.event, reasons.orders.get(fill.event.order))
+    for each in bookings:
+        if isinstance(each, Fill):
+            ledger.add(each)
+            ledger.stops.add(each.event, reasons.orders.get(each.event.order))
+        else:
+            ledger.adjust(each)
     return ledger

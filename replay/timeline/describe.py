@@ -132,6 +132,10 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.OrderFilled: lambda e: (
         f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {price(e.fee)}"
     ),
+    execution.FundingPaid: lambda e: (
+        f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))} of funding on {e.key}"
+    ),
+    execution.PositionAdjusted: lambda e: f"The position in {e.key} changed by {e.quantity:+f} ({e.reason})",
     accounting.PositionChanged: _position,
     accounting.EquityMarked: lambda e: f"Equity is {number(e.equity)}",
     accounting.OutcomeMeasured: lambda e: (

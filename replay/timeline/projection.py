@@ -284,7 +284,9 @@ class Projection:
             self._orders[event.order] = replace(working, filled=filled, is_accepted=True)
 
     def on_position_changed(self, event: accounting.PositionChanged) -> None:
-        self._cash, self._positions[event.instrument] = event.cash, event
+        self._cash = event.cash
+        if event.reason != "funding" or event.instrument not in self._positions:  # keep the link to its order
+            self._positions[event.instrument] = event
         if not event.quantity:
             del self._positions[event.instrument]
 

@@ -16,6 +16,7 @@ from msgspec import Meta
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
+from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.settings import (
     MANY,
     Amount,
@@ -35,7 +36,6 @@ from quorum.schemas.book.settings import (
     Minutes,
     MinutesOrNone,
     Money,
-    Multiplier,
     Names,
     PartOfVolume,
     Percent,
@@ -45,7 +45,6 @@ from quorum.schemas.book.settings import (
     Seconds,
     Section,
     Share,
-    Step,
     Temperature,
     Texts,
     Tokens,
@@ -57,23 +56,6 @@ from quorum.schemas.events.decisions import Mode
 from quorum.schemas.prompts import Prompt
 
 PromptVersion = Literal["v1", "v2"]
-
-
-class Instrument(Section, frozen=True, kw_only=True):
-    """A traded instrument and its increments."""
-
-    id: Annotated[str, Meta(min_length=1, max_length=100)]
-    """`SYMBOL@venue`, the key of its market events."""
-    lot_size: Step = Decimal("0.0001")
-    """Quantity increment."""
-    tick_size: Step = Decimal("0.01")
-    """Price increment."""
-    min_notional: Amount = Decimal(10)
-    multiplier: Multiplier = Decimal(1)
-    """Value of one unit of quantity per unit of price: 1 for spot, 50 for an ES future."""
-    shortable: bool = True
-    closing: bool = False
-    """Close the position and open nothing new, so that the instrument can be removed from the book."""
 
 
 class FeatureSettings(Section, frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ Money is exact decimals in the book's currency.
 from __future__ import annotations
 
 from decimal import Decimal
+from typing import Literal
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.verdicts import Action
@@ -16,11 +17,11 @@ VOTE_NAME = "consensus"
 
 
 class PositionChanged(Event, frozen=True, kw_only=True):
-    """A fill changed a position. `cause` is the fill. Quantity is signed: negative is short."""
+    """A fill, an adjustment or funding was booked; `cause` is that event. Quantity is signed: negative is short."""
 
     instrument: Name
     order: Name
-    """Id of the order that was filled."""
+    """Id of the order that was filled. If no order was involved, the same as `cause`."""
     quantity: Decimal
     average_price: Amount
     """Average entry price of the open position; 0 when flat."""
@@ -31,6 +32,8 @@ class PositionChanged(Event, frozen=True, kw_only=True):
     total_realised_pnl: Decimal
     """Profit or loss of the whole book since its start, before fees."""
     total_fees: Decimal
+    reason: Literal["funding", "fee", "dust"] | None = None
+    """What was booked, if it was not a fill."""
 
 
 class EquityMarked(Event, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ import msgspec
 
 from quorum.schemas.base import Event
 from quorum.schemas.fields import (
+    Amount,
     DecimalLevel,
     DecimalPrice,
     DecimalSize,
@@ -114,6 +115,35 @@ class OrderExpired(Event, frozen=True, kw_only=True):
     order: Name
 
 
+class FundingPaid(Event, frozen=True, kw_only=True):
+    """The account paid or received funding on the perpetual `key`. It changes cash and realized PnL, not fees."""
+
+    amount: Decimal
+    """In the book's currency; negative if the account received it."""
+
+
+class PositionAdjusted(Event, frozen=True, kw_only=True):
+    """The position in `key` changed without a trade. It is booked like a fill at `price` that has no fee.
+
+    A fee in the traded coin takes two events. `OrderFilled` has the full quantity, and as its `fee` the coins charged
+    times its price, unrounded. This event follows with minus those coins at the same price, which returns that amount
+    to cash. After buying 2 at 100 for a fee of 0.002 coins, the book holds 1.998, has spent 200, and has 0.2 in fees.
+
+    Dust, a remainder too small to sell, is written off at price 0: cash stays the same and its cost is a realized loss.
+    The coins remain at the venue but are no longer the book's. Write this before the event that ends the order, or the
+    book tries to sell the remainder again.
+    """
+
+    quantity: Decimal
+    """Signed change of the position; it need not be a multiple of the lot size."""
+    price: Amount
+    reason: Literal["fee", "dust"]
+    order: Label = ""
+    """The order whose fill cost the fee or left the dust. A rule learns from it that its stop closed the position."""
+
+
+Booking = OrderFilled | FundingPaid | PositionAdjusted
+"""Events that change cash or a position."""
 OrderAnswer = OrderAccepted | OrderRejected | OrderFilled | OrderCanceled | OrderExpired
 
 

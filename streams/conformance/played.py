@@ -70,8 +70,7 @@ def read_reply(book: Book, record: Record, key: bytes, at: int) -> Reply:
     if isinstance(accepted, RecordRefused):
         return Reply(record, key, at, refused=accepted.reason)
     event = accepted[0]
-    assert isinstance(event, OrderAnswer)  # noqa: S101 - the intake lets no other type onto `fills`
-    return Reply(record, key, at, event)
+    return Reply(record, key, at, event if isinstance(event, OrderAnswer) else None)
 
 
 class Case:

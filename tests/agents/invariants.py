@@ -111,8 +111,9 @@ class Witness:
         self._approved_proposals.add((approval.proposal, kind))
         index = desk.features.index_of[approval.instrument]
         instrument = desk.book.instruments[index]
-        assert approval.quantity % instrument.lot_size == 0, "not a whole number of lots"
         held = desk.portfolio.quantity(index)
+        odd = abs(held) % instrument.lot_size if approval.reduce_only else 0  # left by a fee in the coin
+        assert approval.quantity % instrument.lot_size in (0, odd), "not a whole number of lots"
         if approval.reduce_only:
             closes = 1 if approval.side == "sell" else -1
             unfilled = (closes * left for name, left in self._unfilled.values() if name == approval.instrument)

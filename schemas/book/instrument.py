@@ -1,0 +1,68 @@
+"""The settings of one instrument of a book. docs/derivatives.md explains those of perpetuals and futures."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.settings import Amount, Minutes, Multiplier, Section, Step, within
+
+
+class Instrument(Section, frozen=True, kw_only=True):
+    """A traded instrument and its increments."""
+
+    id: Annotated[str, Meta(min_length=1, max_length=100)]
+    """`SYMBOL@venue`, the key of its market events."""
+    lot_size: Step = Decimal("0.0001")
+    """Quantity increment."""
+    tick_size: Step = Decimal("0.01")
+    """Price increment."""
+    min_notional: Amount = Decimal(10)
+    multiplier: Multiplier = Decimal(1)
+    """Value of one unit of quantity per unit of price: 1 for spot, 50 for an ES future."""
+    shortable: bool = True
+    closing: bool = False
+    """Close the position and open nothing new, so that the instrument can be removed from the book."""
+    kind: Literal["spot", "perpetual", "future"] = "spot"
+    """The settings below apply only to perpetuals and futures. Both are linear: they settle in the book's currency."""
+    leverage: Annotated[int, within(1, 200, always=True)] = 1
+    """Notional per unit of initial margin. It does not size a trade; `risk` does."""
+    margin_mode: Literal["cross", "isolated"] = "cross"
+    """What a position can lose before it is liquidated: the account, or its own initial margin."""
+    maintenance_margin_pct: Annotated[float, within(0.01, 50, always=True)] = 0.5
+    """Share of a position's notional below which its margin must not fall."""
+    expiry: Annotated[str, Meta(pattern=r"^(20\d\d-\d\d-\d\dT([01]\d|2[0-3])(:[0-5]\d){2}Z)?$")] = ""
+    """When a future stops trading, in UTC: `2024-03-15T13:30:00Z`."""
+    close_before_expiry_min: Minutes = 1440
+    """From this long before its expiry, a future is closed and not entered again."""
+    roll_to: Annotated[str, Meta(max_length=100)] = ""
+    """Id of the book's future that takes over the position then, and that is not traded before."""
+
+    @property
+    def expires_at(self) -> int:
+        """The expiry in ns; 0 if there is none, or no such time."""
+        if not self.expiry:
+            return 0
+        year, month, day, hour, minute, second = map(int, re.findall(r"\d+", self.expiry))
+        months = (31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
+        if not (1 <= month <= len(months) and 1 <= day <= months[month - 1]):
+            return 0
+        days = (year - 1970) * 365 + (year - 1969) // 4 + sum(months[: month - 1]) + day - 1
+        return (((days * 24 + hour) * 60 + minute) * 60 + second) * NS_PER_S
+
+
+def implied_by(instrument: str) -> dict[str, str]:
+    """Return the settings that a ccxt symbol implies: `BTC/USDT:USDT` is a perpetual, `BTC/USDT:USDT-240329` a future.
+
+    The symbol has no time of day. Binance, OKX, Bybit and Deribit deliver at 08:00 UTC.
+    """
+    found = re.fullmatch(r"[^/]+/\w+:\w+(?:-(\d\d)(\d\d)(\d\d))?", instrument.partition("@")[0])
+    if found is None:
+        return {}
+    if found[1] is None:
+        return {"kind": "perpetual"}
+    return {"kind": "future", "expiry": f"20{found[1]}-{found[2]}-{found[3]}T08:00:00Z"}

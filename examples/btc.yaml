@@ -15,6 +15,7 @@ instruments:
     min_notional: 10                            # smallest order, in the book's currency
     multiplier: 1                               # currency per unit of price and quantity: 1 for spot
     shortable: true                             # false: long or flat only
+    kind: spot                                  # or perpetual, or future (docs/derivatives.md)
 
 features:                                       # indicator lengths, in bars
   bar_s: 60                                     # bar length: the archive's, or the one to build from trades

@@ -15,12 +15,14 @@ instruments:
     min_notional: 10                            # smallest order, in the book's currency
     multiplier: 1                               # currency per unit of price and quantity: 1 for spot
     shortable: true                             # false: long or flat only
+    kind: spot                                  # or perpetual, or future (docs/derivatives.md)
   - id: ETH/USD@synthetic
     lot_size: 0.0001                            # quantity step
     tick_size: 0.01                             # price step
     min_notional: 10                            # smallest order, in the book's currency
     multiplier: 1                               # currency per unit of price and quantity: 1 for spot
     shortable: true                             # false: long or flat only
+    kind: spot                                  # or perpetual, or future (docs/derivatives.md)
 
 features:                                       # indicator lengths, in bars
   bar_s: 60                                     # bar length: the archive's, or the one to build from trades

@@ -23,6 +23,18 @@ INSTRUMENT = """\
     multiplier: 1  # currency per unit of price and quantity: 1 for spot
     shortable: true  # false: long or flat only
 """
+SPOT = "    kind: spot  # or perpetual, or future (docs/derivatives.md)\n"
+DERIVATIVE = """\
+    kind: {kind}  # spot, perpetual or future (docs/derivatives.md)
+    leverage: 1  # notional per unit of margin; `risk` sets the size
+    margin_mode: cross  # isolated: a position can lose only its own margin
+    maintenance_margin_pct: 0.5  # of the notional; with less margin the venue liquidates
+"""
+FUTURE = """\
+    expiry: "{expiry}"  # end of trading, in UTC; compare it with the venue's
+    close_before_expiry_min: 1440  # closed, and not entered again, this long before
+    roll_to: ""  # the book's future that takes over the position then
+"""
 COMMENT_COLUMN = 46
 MODES: dict[str, str] = {
     "consensus": "enter when vote and rule agree, exit when the vote turns",
@@ -111,6 +123,7 @@ def book_yaml(
         archive=_scalar(archive),
         instruments="".join(
             INSTRUMENT.format(id=_scalar(each.id), lot_size=f"{each.lot_size:f}", tick_size=f"{each.tick_size:f}")
+            + _kind_yaml(each.id)
             for each in fitted.instruments
         ),
         mode=mode,
@@ -121,6 +134,14 @@ def book_yaml(
     if not rule:  # the caller knows where its file is
         parse_book(parse_yaml(text))
     return text
+
+
+def _kind_yaml(instrument: str) -> str:
+    """Return the settings for the kind of instrument that an id names."""
+    from quorum.schemas.book.instrument import implied_by
+
+    implied = implied_by(instrument)
+    return (DERIVATIVE + (FUTURE if "expiry" in implied else "")).format(**implied) if implied else SPOT
 
 
 def write_book(path: Path, text: str, *, force: bool) -> None:

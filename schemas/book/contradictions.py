@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import key_bytes
 
@@ -30,6 +31,9 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _command_contradictions(book)
     yield from _foreign_quotes(book)
     yield from _account_contradictions(book)
+    for i, instrument in enumerate(book.instruments):
+        for field, wrong in (*_margin_contradictions(instrument), *_expiry_contradictions(instrument, book)):
+            yield f"instruments[{i}].{field}", wrong
     yield from _voting_contradictions(book)
 
 
@@ -71,6 +75,33 @@ def _foreign_quotes(book: Book) -> Iterator[tuple[str, str]]:
         if quote in QUOTES and quote != book.currency and not {quote, book.currency} <= DOLLARS:
             wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
             yield f"instruments[{i}].id", f"{wrong}; put it into a book of its own"
+
+
+def _margin_contradictions(instrument: Instrument) -> Iterator[tuple[str, str]]:
+    if instrument.kind == "spot":
+        if instrument.leverage != 1 or instrument.margin_mode != "cross":
+            yield "kind", "spot has no leverage and no margin mode; set `kind: perpetual` or `kind: future`"
+        return
+    settled_in = instrument.id.partition("@")[0].partition(":")[2].partition("-")[0]
+    if implied_by(instrument.id) and settled_in != quote_of(instrument.id):
+        yield (
+            "id",
+            f"{instrument.id} settles in {settled_in}; use a linear contract, which settles in its quote currency",
+        )
+    if instrument.maintenance_margin_pct >= 100 / instrument.leverage:
+        yield "leverage", "leaves no more margin than maintenance_margin_pct, so a position would be liquidated at once"
+
+
+def _expiry_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[str, str]]:
+    if instrument.kind != "future":
+        if instrument.expiry or instrument.roll_to:
+            yield "kind", "only a future has `expiry` and `roll_to`; set `kind: future`"
+    elif not instrument.expires_at:
+        yield "expiry", "a future needs the time at which it stops trading, such as 2024-03-15T13:30:00Z"
+    elif instrument.roll_to and not any(
+        other.id == instrument.roll_to and other.closes_at > instrument.closes_at for other in book.instruments
+    ):
+        yield "roll_to", f"{instrument.roll_to} is not a later future of this book; add it to `instruments`"
 
 
 def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:

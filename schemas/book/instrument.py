@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.settings import Amount, Minutes, Multiplier, Section, Step, within
 
 
@@ -51,8 +51,13 @@ class Instrument(Section, frozen=True, kw_only=True):
         months = (31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
         if not (1 <= month <= len(months) and 1 <= day <= months[month - 1]):
             return 0
-        days = (year - 1970) * 365 + (year - 1969) // 4 + sum(months[: month - 1]) + day - 1
+        days = (year - 1970) * 365 + (year - 1969) // 4 + sum(months[: month - 1], 0) + day - 1
         return (((days * 24 + hour) * 60 + minute) * 60 + second) * NS_PER_S
+
+    @property
+    def closes_at(self) -> int:
+        """When the book leaves a future, in ns; 0 for other instruments."""
+        return self.expires_at - self.close_before_expiry_min * NS_PER_MIN if self.expiry else 0
 
 
 def implied_by(instrument: str) -> dict[str, str]:

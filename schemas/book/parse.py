@@ -6,6 +6,7 @@ import msgspec
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.contradictions import contradictions
+from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.errors import BookError
 from quorum.schemas.values import record_test
 
@@ -24,7 +25,7 @@ def parse_book(data: object) -> Book:
 
 
 def _completed(data: object) -> object:
-    """Return a book's file with what its strategy leaves unsaid, or says in other words."""
+    """Return a book's file with what its strategy and instruments leave unsaid, or say in other words."""
     if not isinstance(data, dict) or not isinstance(data.get("strategy", {}), dict):
         return data
     strategy, analysts = dict(data.get("strategy", {})), data.get("analysts", {})
@@ -34,7 +35,17 @@ def _completed(data: object) -> object:
         strategy.setdefault("mode", "advisory")
     if isinstance(settings := strategy.get("with"), dict):
         strategy["with"] = {name: float(x) if isinstance(x, bool) else x for name, x in settings.items()}
+    if isinstance(instruments := data.get("instruments"), list):
+        data = data | {"instruments": [_with_kind(each) for each in instruments]}
     return data | {"strategy": strategy}
+
+
+def _with_kind(instrument: object) -> object:
+    """Return an instrument's settings with those that its id implies, unless it names another kind."""
+    if not isinstance(instrument, dict):
+        return instrument
+    implied = implied_by(str(instrument.get("id")))
+    return implied | instrument if instrument.get("kind") in (None, implied.get("kind")) else instrument
 
 
 def check_book(book: Book) -> None:

@@ -148,7 +148,9 @@ def test_creates_a_valid_book_in_every_mode(mode: str, tmp_path: Path) -> None:
 
 
 def test_a_new_book_lists_every_setting_with_a_comment() -> None:
-    text = new.book_yaml("b", Fitted((Traded("A@x"),)), "consensus", "archive", file="b.yaml")
+    text = new.book_yaml(
+        "b", Fitted((Traded("A@x"), Traded("A/USD:USD-240329@x"))), "consensus", "archive", file="b.yaml"
+    )
     written = set(re.findall(r"^[ #-]*([a-z_]+):|[{,] ?([a-z_]+):", text, re.MULTILINE))
     assert settings_of(Book) - {name for names in written for name in names} == set()
     for line in text.splitlines():

@@ -68,7 +68,7 @@ def test_only_topics_with_events_from_outside_are_inputs() -> None:
 
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=lambda kind: kind.__name__)
 def test_event_types_have_past_tense_names_and_use_them_as_tags(kind: type[Event]) -> None:
-    participles = ("ed", "Reached", "Given", "Pulled", "Reset", "Found", "Withdrawn")
+    participles = ("ed", "Reached", "Given", "Pulled", "Reset", "Found", "Paid", "Withdrawn")
     assert kind.__name__.endswith(participles)
     assert kind.__struct_config__.tag == kind.__name__
     assert kind.__struct_config__.tag_field == "type"

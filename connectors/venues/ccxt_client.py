@@ -1,0 +1,163 @@
+"""A ccxt exchange made safe for orders: exact numbers, no retries or redirects, and a record of what was sent.
+
+ccxt's error classes do not say whether an order was placed: it raises ExchangeError both for a refusal and for a TLS
+error halfway through the response. `Client.refusal` therefore also looks at what went over the wire.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from decimal import Decimal
+from functools import partial
+from http import HTTPStatus
+from typing import Any
+
+import ccxt
+
+from quorum.connectors.venues.credentials import Credentials
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import Placement, Refusal
+
+NS_PER_MS = 1_000_000
+TIMEOUT_MS = 10_000
+MAX_REASON_CHARS = 300
+_BUSY = (ccxt.DDoSProtection, ccxt.RateLimitExceeded, ccxt.InvalidNonce, ccxt.OnMaintenance)
+_ORIGIN = re.compile(r"^\w+://[^/]*")
+_SIGNED = re.compile(r"\?\S+|(?i:sign\w*)=\S+")
+
+
+class _LateError(Exception):
+    """A placement's `send_by` has passed."""
+
+
+def exact(number: object) -> Decimal:
+    """Return a number from ccxt. Raises ArithmeticError if it is missing or not finite."""
+    value = Decimal(str(number))
+    if not value.is_finite():
+        raise ArithmeticError(f"{number} is not a number")
+    return value
+
+
+class Client:
+    """One connection to an exchange. If `url` is set, every request goes there, whatever address ccxt has built."""
+
+    def __init__(
+        self,
+        name: str,
+        credentials: Credentials,
+        url: str | None,
+        options: Mapping[str, object],
+        burst_s: float,
+        clock: Callable[[], int],
+    ) -> None:
+        if name not in ccxt.exchanges:
+            raise VenueError(f"exchange {name}: not supported by ccxt; see `ccxt.exchanges`")
+        self._credentials, self._url, self._burst_s, self._clock = credentials, url, burst_s, clock
+        keys = {"apiKey": credentials.key, "secret": credentials.secret, "password": credentials.password}
+        exchange = getattr(ccxt, name)({**keys, "options": {**options, "maxRetriesOnFailure": 0}})
+        exchange.timeout, exchange.enableRateLimit, exchange.throttle = TIMEOUT_MS, not url, self._throttle
+        exchange.number, exchange.on_json_response = str, partial(json.loads, parse_float=str)
+        exchange.milliseconds, exchange.seconds = lambda: clock() // NS_PER_MS, lambda: clock() // NS_PER_S
+        self._transmit, exchange.session.request = exchange.session.request, self._request
+        self.exchange: Any = exchange
+        self._placing: Sequence[Placement] = ()
+        self._statuses: list[int | None] = []
+        """Of the request that carried the order and of any after it. None: no readable response."""
+        self._paid_until = self._barred_until = 0
+
+    @contextmanager
+    def placing(self, placements: Sequence[Placement]) -> Iterator[None]:
+        """Within the block, send nothing after `send_by` and no order without its client id."""
+        self._placing, self._statuses = placements, []
+        try:
+            yield
+        finally:
+            self._placing = ()
+
+    def refusal(self, error: Exception) -> Refusal | None:
+        """Return the refusal that an error within `placing` proves, or None if the order may exist."""
+        if self._statuses and not self._was_refused(error):
+            return None
+        reason = self.describe(error)
+        if isinstance(error, _LateError):
+            return Refusal(kind="late", reason="the time to send the order has passed")
+        if isinstance(error, (ccxt.OperationFailed, VenueError)):
+            wait_s = max(0, self._barred_until - self._clock()) / NS_PER_S
+            return Refusal(kind="busy", reason=reason, retry_after_s=wait_s)
+        if isinstance(error, ccxt.DuplicateOrderId) or "duplicate" in reason.lower():
+            return Refusal(kind="duplicate", reason=reason)
+        if isinstance(error, ccxt.OrderImmediatelyFillable):
+            has_trigger = any(placement.trigger_price for placement in self._placing)
+            return Refusal(kind="would_trigger" if has_trigger else "would_take", reason=reason)
+        return Refusal(kind="funds" if isinstance(error, ccxt.InsufficientFunds) else "invalid", reason=reason)
+
+    def describe(self, error: Exception) -> str:
+        """Return an error in one line, without keys and signatures."""
+        if isinstance(error, VenueError):
+            return str(error)
+        text = _SIGNED.sub("", self._credentials.scrub(str(error))).removeprefix(self.exchange.id)
+        if self._url:
+            text = re.sub(r"https://[^/\s]*", "", text)
+        return f"{self.exchange.id}: {type(error).__name__}: {' '.join(text.split())[:MAX_REASON_CHARS]}"
+
+    def _was_refused(self, error: Exception) -> bool:
+        status, *later = self._statuses
+        if status is None or later:
+            return False
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.REQUEST_TIMEOUT:
+            return isinstance(error, ccxt.OnMaintenance)
+        if type(error) is ccxt.ExchangeError:  # a code that ccxt does not know
+            return status >= HTTPStatus.BAD_REQUEST
+        return isinstance(error, (ccxt.ExchangeError, *_BUSY))
+
+    def _throttle(self, cost: float | None = None) -> None:
+        """Keep to ccxt's rate on average. An order never waits; the requests after it wait longer."""
+        now = self._clock()
+        wait_s = (self._paid_until - now) / NS_PER_S - self._burst_s
+        self._paid_until = max(now, self._paid_until) + int(self.exchange.rateLimit * float(cost or 1) * NS_PER_MS)
+        if wait_s > 0 and not self._placing:
+            time.sleep(min(wait_s, TIMEOUT_MS / 1000))
+
+    def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests
+        is_order = self._admit(method, f"{url} {more.get('data')} {more.get('files')}")
+        if self._clock() < self._barred_until:  # Binance bans clients that keep asking
+            raise ccxt.RateLimitExceeded("waiting for as long as the exchange has asked")
+        if is_order and not self._statuses:
+            self._statuses.append(None)
+        if self._url:
+            url = f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}"
+        response = self._transmit(method, url, allow_redirects=False, **more)
+        if (wait_s := response.headers.get("Retry-After", "")).isdecimal():
+            self._barred_until = self._clock() + int(wait_s) * NS_PER_S
+        if response.ok and (response.is_redirect or not _is_json(response.content, may_be_empty=method == "DELETE")):
+            raise ccxt.BadResponse("the response is not JSON")  # ccxt would read it as an empty list
+        if is_order:
+            self._statuses[-1] = response.status_code
+        return response
+
+    def _admit(self, method: str, request: str) -> bool:
+        """Return whether a request carries the order or follows it. Raise if it must not be sent."""
+        if not self._placing:
+            return False
+        if self._statuses:
+            self._statuses.append(None)
+            return True
+        if any(self._clock() > placement.send_by for placement in self._placing):
+            raise _LateError
+        is_named = all(placement.id in request.replace("-", "") for placement in self._placing)
+        if method != "GET" and not is_named:
+            raise ccxt.NotSupported("ccxt left the client id out of the order, which could then not be looked up")
+        return is_named
+
+
+def _is_json(body: bytes, *, may_be_empty: bool) -> bool:
+    try:
+        json.loads(body)
+    except ValueError:
+        return may_be_empty and not body
+    return True

@@ -1,0 +1,391 @@
+"""Any ccxt exchange as a `Venue`, through ccxt's unified methods. Named exchanges override the underscored methods.
+
+This class assumes little. It rests no stops, since exchanges differ in how a triggered stop can be traced, and it looks
+orders up in the order lists, since many `fetch_order` methods ignore the client id and answer "not found".
+"""
+
+from __future__ import annotations
+
+import inspect
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, ClassVar
+
+import ccxt
+from msgspec.structs import replace
+
+from quorum.connectors.venues.ccxt_client import NS_PER_MS, Client, exact
+from quorum.connectors.venues.credentials import Credentials
+from quorum.schemas.book.account import Account
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import (
+    Access,
+    FundingReport,
+    Holdings,
+    Market,
+    OrderReport,
+    Placement,
+    Quote,
+    Refusal,
+    TradeReport,
+)
+
+Row = dict[str, Any]
+MINUTE_MS = 60_000
+DAY_MS = 86_400_000
+SLACK_MS = 10 * MINUTE_MS
+"""Allowance for clock skew and for the time between sending an order and its `send_by`."""
+HISTORY_MS = 89 * DAY_MS
+"""Exchanges refuse queries that reach back more than about three months."""
+COLLAR = Decimal("1.005")
+"""Limit, relative to the ask, of an IOC order that stands in for a market buy."""
+_STATUSES: dict[str, Any] = {"closed": "filled", "canceled": "canceled", "expired": "expired", "rejected": "rejected"}
+
+
+class CcxtVenue:
+    """An account at a ccxt exchange. The constructor connects to nothing; it raises VenueError if it is unsuitable."""
+
+    OPTIONS: ClassVar[Mapping[str, object]] = {}
+    """ccxt's `options`."""
+    REFUSALS: ClassVar[Mapping[str, str]] = {}
+    """Kind of refusal by a part of the exchange's message, where ccxt's class of error is too coarse."""
+    BURST_S: ClassVar[float] = 0.0
+    """Seconds' worth of the rate limit that may be used at once."""
+
+    def __init__(
+        self,
+        account: Account,
+        instruments: Sequence[Instrument],
+        credentials: Credentials,
+        url: str | None = None,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        self._instruments, self._clock = {instrument.id: instrument for instrument in instruments}, clock
+        is_spot = all(instrument.kind == "spot" for instrument in instruments)
+        options = {"defaultType": "spot" if is_spot else "swap", **self.OPTIONS}
+        self._client = Client(account.exchange, credentials, url, options, self.BURST_S, clock)
+        self.exchange = self._client.exchange
+        self._listings: dict[str, Row] = {}
+        self._markets: dict[str, Market] = {}
+        self._skew_ms: int | None = None
+        self._opening_price = lru_cache(maxsize=1024)(self._fetch_opening_price)
+        if not is_spot and any(instrument.kind == "spot" for instrument in instruments):
+            raise VenueError(f"{account.exchange}: spot and derivatives have separate wallets; use an account for each")
+        if not self._can_find():
+            raise VenueError(
+                f"{account.exchange}: ccxt cannot look up its orders and trades by client id, so a lost response could"
+                " lead to a second order; use another exchange"
+            )
+
+    def access(self) -> Access:
+        self._skew_ms = None
+        with self._connected():
+            return self._access()
+
+    def markets(self) -> list[Market]:
+        with self._connected():
+            return [self._with_fees(market) for market in self._markets.values()]
+
+    def prepare(self) -> None:
+        with self._connected():
+            for instrument in self._instruments.values():
+                if instrument.kind != "spot":
+                    self._prepare(instrument)
+
+    def quote(self, instrument: str) -> Quote:
+        with self._connected():
+            return self._quote(instrument)
+
+    def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        try:
+            with self._connected():
+                problem = self._problem(placements)
+        except VenueError as error:
+            return Refusal(kind="busy", reason=str(error))
+        if problem:
+            return Refusal(kind="invalid", reason=problem)
+        with self._client.placing(placements):
+            try:
+                return self._place(placements)
+            except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything
+                failure, refusal = self._failure(error), self._client.refusal(error)
+        if refusal is None:
+            raise failure
+        kinds = (kind for words, kind in self.REFUSALS.items() if words in refusal.reason)
+        return replace(refusal, kind=next(kinds, refusal.kind))
+
+    def cancel(self, placement: Placement, venue_order: str) -> None:
+        with self._connected(), suppress(ccxt.OrderNotFound):
+            self._cancel(placement, venue_order)
+
+    def find(self, placement: Placement) -> OrderReport | None:
+        with self._connected():
+            return self._find(placement)
+
+    def open_orders(self) -> list[OrderReport]:
+        with self._connected():
+            return [report for instrument in self._markets for report in self._open_orders(instrument)]
+
+    def trades(self, instrument: str, since: int) -> list[TradeReport]:
+        with self._connected():
+            rows = {row["id"]: row for row in self._trades(instrument, since // NS_PER_MS)}
+            trades = [self._trade(instrument, row) for row in rows.values()]
+            return sorted(trades, key=lambda trade: (trade.at, len(trade.id), trade.id))
+
+    def funding(self, instrument: str, since: int) -> list[FundingReport]:
+        with self._connected():
+            if self._markets[instrument].kind != "perpetual":
+                return []
+            return [
+                FundingReport(
+                    id=str(row["id"] or row["timestamp"]),
+                    instrument=instrument,
+                    amount=-exact(row["amount"]),
+                    at=row["timestamp"] * NS_PER_MS,
+                )
+                for row in self._history("fetchFundingHistory", instrument, since // NS_PER_MS)
+            ]
+
+    def holdings(self) -> Holdings:
+        with self._connected():
+            balances, limits = self._balances(), {}
+            positions = {
+                name: balances.get(market.base, Decimal(0)) if market.kind == "spot" else Decimal(0)
+                for name, market in self._markets.items()
+            }
+            names = {self._symbol(name): name for name, market in self._markets.items() if market.kind != "spot"}
+            for row in self.exchange.fetch_positions(list(names)) if names else ():
+                if row["symbol"] in names and (size := abs(exact(row["contracts"] or 0))):
+                    positions[names[row["symbol"]]] += {"long": size, "short": -size}[row["side"]]
+                    if limit := exact(row["liquidationPrice"] or 0):
+                        limits[names[row["symbol"]]] = limit
+            return Holdings(balances=balances, positions=positions, liquidation_prices=limits)
+
+    def close(self) -> None:
+        self.exchange.session.close()
+
+    @contextmanager
+    def _connected(self) -> Iterator[None]:
+        """Set the clock and load the markets if necessary, and turn any error into a VenueError."""
+        try:
+            if self._skew_ms is None and self.exchange.has.get("fetchTime"):
+                # Measured after the response, so that our timestamps are never ahead of the exchange's clock.
+                self._skew_ms = self.exchange.fetch_time() - self._clock() // NS_PER_MS
+                self.exchange.options["timeDifference"] = -self._skew_ms
+            if not self._markets:
+                self.exchange.load_markets()
+                self._listings = {name: self.exchange.market(name.partition("@")[0]) for name in self._instruments}
+                self._markets = {name: self._market(name, listing) for name, listing in self._listings.items()}
+            yield
+        except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything
+            raise self._failure(error) from None  # the cause contains the signed URL
+
+    def _failure(self, error: Exception) -> VenueError:
+        if isinstance(error, (ccxt.InvalidNonce, ccxt.AuthenticationError)):
+            self._skew_ms = None
+        return VenueError(self._client.describe(error))
+
+    def _symbol(self, instrument: str) -> str:
+        return str(self._listings[instrument]["symbol"])
+
+    def _feature(self, instrument: str, method: str) -> Row:
+        listing = self._listings[instrument]
+        features = (self.exchange.features or {}).get(listing["type"]) or {}
+        return (features if listing["spot"] else features.get("linear") or {}).get(method) or {}
+
+    def _order_lists(self) -> list[str]:
+        """Return the methods that together list ended orders, including cancelled ones, which may have traded."""
+        choices = (["fetchCanceledAndClosedOrders"], ["fetchOrders"], ["fetchClosedOrders", "fetchCanceledOrders"])
+        return next((methods for methods in choices if all(map(self.exchange.has.get, methods))), [])
+
+    def _can_find(self) -> bool:
+        if type(self) is not CcxtVenue:
+            return True
+        parser = inspect.getsource(self.exchange.parse_order)  # ccxt has no flag for client ids
+        has_ids = "'clientOrderId'" in parser and "'clientOrderId': None" not in parser
+        needed = ("createOrder", "cancelOrder", "fetchOpenOrders", "fetchMyTrades")
+        return has_ids and bool(self._order_lists()) and all(map(self.exchange.has.get, needed))
+
+    def _access(self) -> Access:
+        self._balances()
+        return Access(can_trade=None, can_withdraw=None, clock_skew_ms=self._skew_ms)
+
+    def _market(self, instrument: str, listing: Row) -> Market:
+        if not listing["spot"] and (listing["option"] or not listing["linear"]):
+            raise VenueError(f"{instrument}: only spot markets and linear contracts can be traded")
+        if self.exchange.precisionMode != ccxt.TICK_SIZE:
+            raise VenueError(f"{instrument}: the exchange has no fixed lot and tick sizes; use another exchange")
+        return Market(
+            instrument=instrument,
+            kind="spot" if listing["spot"] else "perpetual" if listing["swap"] else "future",
+            base=listing["base"],
+            quote=listing["quote"],
+            lot_size=exact(listing["precision"]["amount"]),
+            tick_size=exact(listing["precision"]["price"]),
+            min_quantity=exact(listing["limits"]["amount"]["min"] or 0),
+            min_notional=exact(listing["limits"]["cost"]["min"] or 0),
+            multiplier=exact(listing["contractSize"] or 1),
+            has_stops=False,
+            has_reduce_only=not listing["spot"],
+        )
+
+    def _with_fees(self, market: Market) -> Market:
+        """Add the account's own fee rates if the exchange tells them."""
+        with suppress(ccxt.ExchangeError, ArithmeticError):
+            fees = self.exchange.fetch_trading_fee(self._symbol(market.instrument))
+            return replace(market, maker_bps=exact(fees["maker"]) * 10_000, taker_bps=exact(fees["taker"]) * 10_000)
+        return market
+
+    def _prepare(self, instrument: Instrument) -> None:
+        symbol = self._symbol(instrument.id)
+        with suppress(ccxt.NoChange):
+            self.exchange.set_margin_mode(instrument.margin_mode, symbol, {"leverage": instrument.leverage})
+        with suppress(ccxt.NoChange):
+            self.exchange.set_leverage(instrument.leverage, symbol)
+
+    def _quote(self, instrument: str) -> Quote:
+        book = self.exchange.fetch_order_book(self._symbol(instrument))
+        bids, asks = ([exact(level[0]) for level in book[side]] for side in ("bids", "asks"))
+        return Quote(instrument=instrument, bid=max(bids), ask=min(asks))
+
+    def _problem(self, placements: Sequence[Placement]) -> str:
+        """Return why orders cannot be sent as they are. ccxt would round them without saying so."""
+        for placement in placements:
+            market = self._markets[placement.instrument]
+            if placement.quantity % market.lot_size:
+                return f"the quantity {placement.quantity:f} is not a multiple of the lot size {market.lot_size:f}"
+            for price in (placement.limit_price, placement.trigger_price):
+                if price and price % market.tick_size:
+                    return f"the price {price:f} is not a multiple of the tick size {market.tick_size:f}"
+            if (placement.trigger_price and not market.has_stops) or (len(placements) > 1 and not market.has_oco):
+                return f"{market.instrument} does not take this type of order"
+            if (placement.quantity, placement.side) != (placements[0].quantity, placements[0].side):
+                return "the orders of an OCO pair must have the same side and quantity"
+        return ""
+
+    def _params(self, placement: Placement) -> Row:
+        params: Row = {"clientOrderId": placement.id}
+        if placement.trigger_price:
+            name = "takeProfitPrice" if placement.order_type == "take_profit" else "stopLossPrice"
+            params[name] = f"{placement.trigger_price:f}"
+        if placement.limit_price and placement.time_in_force != "gtc":
+            params |= {"timeInForce": "IOC"} if placement.time_in_force == "ioc" else {"postOnly": True}
+        if placement.reduce_only and self._markets[placement.instrument].has_reduce_only:
+            params["reduceOnly"] = True
+        return params
+
+    def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
+        (placement,) = placements
+        name = placement.instrument
+        is_market_buy = placement.side == "buy" and not (placement.limit_price or placement.trigger_price)
+        if is_market_buy and self._feature(name, "createOrder").get("marketBuyRequiresPrice"):
+            tick = self._markets[name].tick_size
+            placement = replace(
+                placement, limit_price=self._quote(name).ask * COLLAR // tick * tick, time_in_force="ioc"
+            )
+        kind, price = ("limit", f"{placement.limit_price:f}") if placement.limit_price else ("market", None)
+        row = self.exchange.create_order(
+            self._symbol(name), kind, placement.side, f"{placement.quantity:f}", price, self._params(placement)
+        )
+        known = {"clientOrderId": placement.id, "side": placement.side, "amount": placement.quantity}
+        return [self._report(name, row | known | ({"status": "open"} if row["filled"] is None else {}))]
+
+    def _cancel(self, placement: Placement, venue_order: str) -> None:
+        if number := venue_order or ((found := self._find(placement)) and found.venue_order):
+            self.exchange.cancel_order(number, self._symbol(placement.instrument))
+
+    def _find(self, placement: Placement) -> OrderReport | None:
+        name = placement.instrument
+        # Open orders come first, so that an order that ends in between is in one of the lists.
+        reports = self._open_orders(name)
+        for method in self._order_lists():
+            if not any(placement.id in report.id for report in reports):
+                rows = self._history(method, name, placement.send_by // NS_PER_MS - SLACK_MS)
+                reports += [self._report(name, row) for row in rows]
+        for report in reversed(reports):
+            if placement.id in report.id:  # some exchanges add a prefix
+                return replace(report, id=placement.id)
+        if any((each.id, each.side, each.quantity) == ("", placement.side, placement.quantity) for each in reports):
+            raise VenueError(f"{name}: an order like {placement.id} is listed without a client id; check it by hand")
+        return None
+
+    def _open_orders(self, instrument: str) -> list[OrderReport]:
+        return [self._report(instrument, row) for row in self.exchange.fetch_open_orders(self._symbol(instrument))]
+
+    def _report(self, instrument: str, row: Row) -> OrderReport:
+        if not row["id"]:
+            raise ccxt.BadResponse("an order has no id")
+        quantity, status = exact(row["amount"] or 0), _STATUSES.get(row["status"], "open")
+        filled = exact(row["filled"] if status == "filled" else row["filled"] or 0)
+        return OrderReport(
+            id=row["clientOrderId"] or "",
+            venue_order=row["id"],
+            instrument=instrument,
+            side=row["side"],
+            quantity=quantity,
+            filled=filled,
+            status="expired" if status == "filled" and filled < quantity else status,
+        )
+
+    def _trades(self, instrument: str, since_ms: int) -> list[Row]:
+        return self._history("fetchMyTrades", instrument, since_ms)
+
+    def _paging(self, instrument: str, method: str) -> tuple[int, int]:
+        """Return the most rows and the longest span in ms that one request may ask for."""
+        feature = self._feature(instrument, method)
+        return min(feature.get("limit") or 50, 1000), (feature.get("untilDays") or 7) * DAY_MS
+
+    def _history(self, method: str, instrument: str, since_ms: int) -> list[Row]:
+        """Read a list from a time on. A span that fills a page is halved, whichever end the exchange cuts off."""
+        limit, span_ms = self._paging(instrument, method)
+        now_ms = self._clock() // NS_PER_MS + (self._skew_ms or 0)
+
+        def read(start: int, end: int) -> list[Row]:
+            params = {"until": end} if end < now_ms else {}
+            page: list[Row] = getattr(self.exchange, method)(self._symbol(instrument), start, limit, params)
+            if len(page) < limit:
+                return [row for row in page if not params or (row["timestamp"] or 0) <= end]
+            if start >= min(end, now_ms):
+                raise VenueError(f"{instrument}: {method} has more than {limit} rows that cannot be read page by page")
+            middle = (start + min(end, now_ms)) // 2
+            return read(start, middle) + read(middle + 1, end)
+
+        step_ms = span_ms - SLACK_MS
+        starts = range(max(since_ms, now_ms - HISTORY_MS), max(since_ms, now_ms) + 1, step_ms)
+        return [row for start in starts for row in read(start, start + step_ms - 1)]
+
+    def _trade(self, instrument: str, row: Row) -> TradeReport:
+        market = self._markets[instrument]
+        fees = [fee for fee in row["fees"] or [row["fee"] or {}] if exact(fee.get("cost") or 0)]
+        currency, *others = {fee["currency"] or market.quote for fee in fees} or {market.quote}
+        if others or not (row["id"] and row["order"]):
+            raise VenueError(f"{instrument}: trade {row['id']} has no id, no order, or fees in several currencies")
+        pair, minute_ms = f"{currency}/{market.quote}", row["timestamp"] // MINUTE_MS * MINUTE_MS
+        return TradeReport(
+            id=row["id"],
+            venue_order=row["order"],
+            instrument=instrument,
+            side=row["side"],
+            quantity=exact(row["amount"]),
+            price=exact(row["price"]),
+            fee=sum((exact(fee["cost"]) for fee in fees), Decimal(0)),
+            fee_currency=currency,
+            fee_price=None if currency in (market.base, market.quote) else self._opening_price(pair, minute_ms),
+            is_maker=row["takerOrMaker"] == "maker",
+            at=row["timestamp"] * NS_PER_MS,
+        )
+
+    def _fetch_opening_price(self, pair: str, minute_ms: int) -> Decimal | None:
+        """Return a minute's first price, which is the same whenever a trade is read."""
+        symbol = pair if pair in self.exchange.markets else f"{pair}:{pair.partition('/')[2]}"
+        with suppress(ccxt.ExchangeError, IndexError):
+            return exact(self.exchange.fetch_ohlcv(symbol, "1m", minute_ms, 1)[0][1])
+        return None
+
+    def _balances(self) -> dict[str, Decimal]:
+        totals = self.exchange.fetch_balance()["total"]
+        return {currency: exact(total) for currency, total in totals.items() if total is not None}

@@ -10,7 +10,8 @@ from typing import ClassVar
 import ccxt
 from msgspec.structs import replace
 
-from quorum.connectors.venues.ccxt_client import NS_PER_MS, exact
+from quorum.schemas.base import NS_PER_MS
+from quorum.connectors.venues.ccxt_client import exact
 from quorum.connectors.venues.ccxt_venue import DAY_MS, CcxtVenue, Row
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError

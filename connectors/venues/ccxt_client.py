@@ -19,11 +19,10 @@ from typing import Any
 import ccxt
 
 from quorum.connectors.venues.credentials import Credentials
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Placement, Refusal
 
-NS_PER_MS = 1_000_000
 TIMEOUT_MS = 10_000
 MAX_REASON_CHARS = 300
 _BUSY = (ccxt.DDoSProtection, ccxt.RateLimitExceeded, ccxt.InvalidNonce, ccxt.OnMaintenance)

@@ -1,0 +1,1 @@
+"""The REST wire formats of Binance spot and USD-M futures."""

@@ -1,0 +1,140 @@
+"""A rig is an adapter connected to the test venue's engine, under a clock that only the test moves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any
+
+from msgspec.structs import replace
+
+from quorum.connectors.testvenue.direct import DirectVenue
+from quorum.connectors.testvenue.engine import Engine
+from quorum.connectors.testvenue.faults import Faults
+from quorum.connectors.testvenue.server import Dialect, serve
+from quorum.connectors.venues.ccxt_venue import CcxtVenue
+from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.account import Account
+from quorum.schemas.book.INSTR import Instrument
+from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
+
+PRICE = Decimal(5000)
+SPOT = Market(
+    instrument="BTC/USDT@test",
+    kind="spot",
+    base="BTC",
+    quote="USDT",
+    lot_size=Decimal("0.00001"),
+    tick_size=Decimal("0.01"),
+    min_notional=Decimal(5),
+    maker_bps=Decimal(2),
+    taker_bps=Decimal(10),
+    has_oco=True,
+)
+PERPETUAL = replace(SPOT, instrument="BTC/USDT:USDT@test", kind="perpetual", has_oco=False, has_reduce_only=True)
+
+
+@dataclass
+class Clock:
+    now: int = 1_700_049_600 * NS_PER_S
+
+    def __call__(self) -> int:
+        return self.now
+
+
+@dataclass
+class Rig:
+    engine: Engine
+    faults: Faults
+    venue: Venue
+    dialect: Any = None
+    placed: int = 0
+
+    @property
+    def market(self) -> Market:
+        return next(iter(self.engine.markets.values()))
+
+    @property
+    def instrument(self) -> str:
+        return self.market.instrument
+
+    def wait(self, seconds: float) -> None:
+        assert isinstance(self.engine.clock, Clock)
+        self.engine.clock.now += int(seconds * NS_PER_S)
+
+    def move(self, bid: int, depth: int | None = None) -> None:
+        with self.engine.lock:
+            self.engine.set_price(self.instrument, Decimal(bid), Decimal(bid + 1), None if depth is None else Decimal(depth))
+
+    def order(self, side: Any = "buy", quantity: int | str = 2, *, limit: int | str = 0, stop: int = 0, **more: Any) -> Placement:
+        self.placed += 1
+        placement = Placement(
+            id=f"abcdef{self.placed:026x}",
+            instrument=self.instrument,
+            side=side,
+            order_type="stop" if stop else "limit" if limit else "market",
+            quantity=Decimal(quantity),
+            limit_price=Decimal(limit) or None,
+            trigger_price=Decimal(stop) or None,
+            send_by=self.engine.clock() + 5 * NS_PER_S,
+        )
+        return replace(placement, **more)
+
+    def place(self, *placements: Placement) -> OrderReport:
+        reports = self.venue.place(placements)
+        assert isinstance(reports, list), reports
+        assert [report.id for report in reports] == [placement.id for placement in placements]
+        return reports[0]
+
+    def refusal(self, *placements: Placement) -> str:
+        before, answer = len(self.engine.orders), self.venue.place(placements)
+        assert isinstance(answer, Refusal), answer
+        assert len(self.engine.orders) == before
+        return answer.kind
+
+    def found(self, placement: Placement) -> OrderReport:
+        report = self.venue.find(placement)
+        assert report is not None
+        assert report.id == placement.id
+        return report
+
+    def state(self, placement: Placement) -> tuple[str, Decimal | int]:
+        report = self.found(placement)
+        return report.status, report.filled
+
+
+def engine_of(market: Market, **more: Any) -> Engine:
+    engine = Engine([market], {market.quote: Decimal(1_000_000)}, Clock(), **more)
+    engine.set_price(market.instrument, PRICE, PRICE + 1)
+    return engine
+
+
+def account_at(exchange: str = "", **more: Any) -> Account:
+    most = Decimal(10**9)
+    limits: dict[str, Any] = {"max_order_notional": most, "max_position_notional": most, "max_daily_loss": most}
+    return Account(exchange=exchange, max_orders_per_day=1000, **limits, **more)
+
+
+@contextmanager
+def direct_rig(market: Market, **more: Any) -> Iterator[Rig]:
+    venue = DirectVenue(engine_of(market, **more))
+    yield Rig(venue.engine, venue.faults, venue)
+
+
+@contextmanager
+def ccxt_rig(exchange: str, adapter: type[CcxtVenue], wire: type[Dialect], market: Market, **more: Any) -> Iterator[Rig]:
+    engine = engine_of(market, **more)
+    dialect = wire(engine, Faults(engine))
+    instrument = Instrument(id=market.instrument)
+    if market.kind != "spot":
+        instrument = replace(instrument, kind=market.kind, leverage=5, margin_mode="isolated")
+    keys = Credentials(dialect.key, dialect.secret)
+    with (
+        serve(lambda request: dialect.answer(request)) as url,  # noqa: PLW0108 - tests replace `answer`
+        closing(adapter(account_at(exchange), [instrument], keys, url, engine.clock)) as venue,
+    ):
+        yield Rig(engine, dialect.faults, venue, dialect)

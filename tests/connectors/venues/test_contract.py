@@ -1,0 +1,156 @@
+"""What the executor relies on, checked for every adapter against the engine behind its wire format."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from decimal import Decimal
+
+import pytest
+
+from quorum.connectors.testvenue.faults import Fault
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import Refusal
+from tests.connectors.venues.rig import Rig
+from tests.connectors.venues.rigs import RIGS
+
+
+@pytest.fixture(params=RIGS)
+def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
+    with RIGS[request.param]() as rig:
+        rig.venue.markets()
+        yield rig
+
+
+def test_reading_the_account_places_nothing(rig: Rig) -> None:
+    (market,) = rig.venue.markets()
+    for name in ("instrument", "kind", "quote", "lot_size", "tick_size", "multiplier"):
+        assert getattr(market, name) == getattr(rig.market, name)
+    assert market.taker_bps in (None, rig.market.taker_bps)
+    assert rig.venue.quote(rig.instrument) == rig.engine.quotes[rig.instrument]
+    assert not rig.venue.access().can_withdraw
+    assert rig.venue.holdings().positions == {rig.instrument: 0}
+    assert (rig.venue.open_orders(), rig.venue.find(rig.order()), rig.engine.orders) == ([], None, {})
+
+
+def test_a_fill_is_reported_exactly(rig: Rig) -> None:
+    start, order = rig.engine.now(), rig.order(quantity=str(2 + rig.market.lot_size))
+    rig.place(order)
+    rig.move(5100)
+    (trade,), (fill,) = rig.venue.trades(rig.instrument, start), rig.engine.fills
+    assert rig.state(order) == ("filled", order.quantity)
+    assert trade.venue_order == rig.found(order).venue_order
+    for name in ("instrument", "side", "quantity", "price", "fee", "fee_currency", "at"):
+        assert getattr(trade, name) == getattr(fill, name)
+    holdings = rig.venue.holdings()
+    assert holdings.positions == rig.engine.holdings().positions
+    assert holdings.balances[rig.market.quote] == rig.engine.account.balances[rig.market.quote]
+    rig.wait(5)
+    assert rig.venue.trades(rig.instrument, rig.engine.now()) == []
+
+
+def test_a_limit_order_rests_fills_in_part_and_is_cancelled(rig: Rig) -> None:
+    order = rig.order(limit=4900)
+    report = rig.place(order)
+    rig.move(4890, depth=1)
+    assert [(each.id, each.filled) for each in rig.venue.open_orders()] == [(order.id, 1)]
+    for _ in range(2):
+        rig.venue.cancel(order, report.venue_order)
+        assert rig.state(order) == ("canceled", 1)
+    assert rig.venue.open_orders() == []
+
+
+def test_a_stop_keeps_its_id_and_leads_to_its_trades(rig: Rig) -> None:
+    start, first, stop = rig.engine.now(), *(rig.order("sell", stop=4900, reduce_only=True) for _ in range(2))
+    rig.place(rig.order())
+    if not rig.venue.markets()[0].has_stops:
+        assert rig.refusal(stop) == "invalid"
+        return
+    rig.venue.cancel(first, rig.place(first).venue_order)
+    assert rig.state(first) == ("canceled", 0)
+    rig.place(stop)
+    assert [each.id for each in rig.venue.open_orders()] == [stop.id]
+    rig.move(4899)
+    assert rig.state(stop) == ("filled", 2)
+    sales = [trade.venue_order for trade in rig.venue.trades(rig.instrument, start) if trade.side == "sell"]
+    assert sales == [rig.found(stop).venue_order]
+
+
+def test_one_order_of_a_pair_ends_the_other(rig: Rig) -> None:
+    if not rig.venue.markets()[0].has_oco:
+        return
+    rig.place(rig.order())
+    stop, target = rig.order("sell", stop=4900), rig.order("sell", stop=5100, order_type="take_profit")
+    rig.place(stop, target)
+    rig.move(5101)
+    assert rig.state(target) == ("filled", 2)
+    assert rig.state(stop) in (("expired", 0), ("canceled", 0))
+
+
+def test_nothing_is_rounded_or_sent_late(rig: Rig) -> None:
+    assert rig.refusal(rig.order(quantity=str(2 + rig.market.lot_size / 2))) == "invalid"
+    assert rig.refusal(rig.order(limit=str(4900 + rig.market.tick_size / 2))) == "invalid"
+    assert rig.refusal(rig.order(send_by=rig.engine.clock() - 1)) == "late"
+    assert rig.refusal(rig.order(quantity=100_000)) == "funds"
+
+
+def test_a_request_without_an_answer_is_unknown_and_not_repeated(rig: Rig) -> None:
+    arrives: dict[Fault, bool] = {"lost_before": False, "lost_after": True, "error_before": False, "error_after": True}
+    for fault, has_arrived in arrives.items():
+        order, before = rig.order(), len(rig.engine.orders)
+        rig.faults.inject(fault, "place")
+        with pytest.raises(VenueError):
+            rig.venue.place([order])
+        assert (rig.venue.find(order) is not None) == has_arrived
+        assert len(rig.engine.orders) == before + has_arrived
+
+
+def test_an_order_may_arrive_or_appear_late(rig: Rig) -> None:
+    for fault in ("delayed", "late_visibility"):
+        order = rig.order()
+        rig.faults.inject(fault, "place", seconds=2)
+        with suppress(VenueError):
+            rig.place(order)
+        rig.wait(3)
+        assert rig.state(order) == ("filled", 2)
+    assert len(rig.engine.orders) == 2
+
+
+def test_a_failed_lookup_does_not_mean_not_found(rig: Rig) -> None:
+    for fault in ("lost_before", "error_before", "maintenance"):
+        rig.faults.inject(fault, "orders")
+        with pytest.raises(VenueError):
+            rig.venue.find(rig.order())
+
+
+def test_a_busy_venue_takes_the_order_later(rig: Rig) -> None:
+    for fault in ("rate_limit", "maintenance"):
+        rig.faults.inject(fault, "place")
+        with suppress(VenueError):
+            answer = rig.venue.place([rig.order()])
+            assert isinstance(answer, Refusal)
+            assert answer.kind == "busy"
+        rig.wait(4)
+        rig.place(rig.order())
+    assert len(rig.engine.orders) == 2
+
+
+def test_a_cancel_can_lose_to_a_fill(rig: Rig) -> None:
+    order = rig.order(limit=4900)
+    rig.faults.inject("fill_during_cancel")
+    rig.venue.cancel(order, rig.place(order).venue_order)
+    assert rig.state(order) == ("filled", 2)
+
+
+def test_trades_keep_their_ids_and_include_other_peoples(rig: Rig) -> None:
+    start = rig.engine.now()
+    rig.place(rig.order())
+    rig.engine.trade_manually(rig.instrument, "sell", Decimal(1))
+    trades = set(rig.venue.trades(rig.instrument, start))
+    assert len({trade.id for trade in trades}) == len({trade.venue_order for trade in trades}) == 2
+    for fault in ("duplicate_trades", "reorder_trades"):
+        rig.faults.inject(fault)
+        assert set(rig.venue.trades(rig.instrument, start)) == trades
+        assert rig.faults.struck[fault] == 1
+    rig.engine.pay_funding(rig.instrument, Decimal("0.0001"))
+    assert rig.venue.funding(rig.instrument, start) == rig.engine.payments

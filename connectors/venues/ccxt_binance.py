@@ -10,9 +10,9 @@ from typing import ClassVar
 import ccxt
 from msgspec.structs import replace
 
-from quorum.schemas.base import NS_PER_MS
 from quorum.connectors.venues.ccxt_client import exact
 from quorum.connectors.venues.ccxt_venue import DAY_MS, CcxtVenue, Row
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Access, Market, OrderReport, Placement, Quote

@@ -17,9 +17,9 @@ from typing import Any, ClassVar
 import ccxt
 from msgspec.structs import replace
 
-from quorum.schemas.base import NS_PER_MS
 from quorum.connectors.venues.ccxt_client import Client, exact
 from quorum.connectors.venues.credentials import Credentials
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError

@@ -12,7 +12,16 @@ from typing import Any, ClassVar
 from msgspec.structs import replace
 
 from quorum.connectors.testvenue.account import Order
-from quorum.connectors.testvenue.binance.public import MarketData, Row, error, market_of, markets_of, page, symbol_of, text
+from quorum.connectors.testvenue.binance.public import (
+    MarketData,
+    Row,
+    error,
+    market_of,
+    markets_of,
+    page,
+    symbol_of,
+    text,
+)
 from quorum.connectors.testvenue.engine import Rule
 from quorum.connectors.testvenue.faults import Symptom
 from quorum.connectors.testvenue.server import Dialect, Request, Response, Route
@@ -81,7 +90,10 @@ class Binance(Dialect):
         params, signed = request.params, re.sub(r"&?signature=\w{64}", "", request.query + request.body)
         if params["signature"].lower() != hmac.new(self.secret.encode(), signed.encode(), "sha256").hexdigest():
             raise error(-1022, "Signature for this request is not valid.")
-        age_ms, window_ms = self.engine.now() // NS_PER_MS - int(params["timestamp"]), int(params.get("recvWindow", 5000))
+        age_ms, window_ms = (
+            self.engine.now() // NS_PER_MS - int(params["timestamp"]),
+            int(params.get("recvWindow", 5000)),
+        )
         if window_ms > MAX_RECV_WINDOW_MS:
             raise error(-1131, "recvWindow must be less than 60000.")
         if age_ms <= -MAX_AHEAD_MS:
@@ -130,7 +142,9 @@ class Binance(Dialect):
             "clientOrderId": placement.id,
             "side": placement.side.upper(),
             "type": next(name for name, each in self.TYPES.items() if each == kind),
-            "timeInForce": next((name for name, each in self.IN_FORCE.items() if each == placement.time_in_force), "GTC"),
+            "timeInForce": next(
+                (name for name, each in self.IN_FORCE.items() if each == placement.time_in_force), "GTC"
+            ),
             "status": order.status.upper() if order.status != "open" else "PARTIALLY_FILLED" if order.filled else "NEW",
             "price": text(placement.limit_price),
             "stopPrice": text(placement.trigger_price),
@@ -182,7 +196,9 @@ class Binance(Dialect):
 
     def _named(self, params: Row) -> Order | None:
         engine, name = self.engine, market_of(self.engine, params).instrument
-        order = engine.order(int(params["orderId"])) if "orderId" in params else engine.find(params["origClientOrderId"])
+        order = (
+            engine.order(int(params["orderId"])) if "orderId" in params else engine.find(params["origClientOrderId"])
+        )
         return order if order and order.placement.instrument == name and self.is_listed(order) else None
 
     def _query(self, request: Request) -> Row:
@@ -201,7 +217,9 @@ class Binance(Dialect):
     def _all_orders(self, request: Request) -> list[Row]:
         params = self.within_span(request.params)
         name = market_of(self.engine, params).instrument
-        orders = (each for each in self.engine.all_orders() if each.placement.instrument == name and self.is_listed(each))
+        orders = (
+            each for each in self.engine.all_orders() if each.placement.instrument == name and self.is_listed(each)
+        )
         return [self.order_row(order) for order in page(orders, params, lambda order: (order.number, order.at))]
 
     def _restrictions(self, request: Request) -> Row:

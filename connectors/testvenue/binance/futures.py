@@ -173,7 +173,9 @@ class BinanceFutures(Binance):
 
     def _asset(self, asset: str) -> Row:
         engine = self.engine
-        profit = sum((engine.unrealized(name) for name, market in engine.markets.items() if market.quote == asset), ZERO)
+        profit = sum(
+            (engine.unrealized(name) for name, market in engine.markets.items() if market.quote == asset), ZERO
+        )
         wallet, locked = engine.account.balances[asset], engine.locked(asset)
         return {
             "asset": asset,

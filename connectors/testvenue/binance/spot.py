@@ -15,7 +15,13 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, TradeReport
 
-_LEG = {"Type": "type", "ClientOrderId": "newClientOrderId", "Price": "price", "StopPrice": "stopPrice", "TimeInForce": "timeInForce"}
+_LEG = {
+    "Type": "type",
+    "ClientOrderId": "newClientOrderId",
+    "Price": "price",
+    "StopPrice": "stopPrice",
+    "TimeInForce": "timeInForce",
+}
 _BAD_PAIR = (-2010, "The relationship of the prices for the orders is not correct.")
 
 
@@ -89,7 +95,9 @@ class BinanceSpot(Binance):
     def _place_pair(self, request: Request) -> Row:
         params = request.params
         below, above = (
-            self.placement(params | {name: params[leg + field] for field, name in _LEG.items() if leg + field in params})
+            self.placement(
+                params | {name: params[leg + field] for field, name in _LEG.items() if leg + field in params}
+            )
             for leg in ("below", "above")
         )
         stop, target = (below, above) if below.side == "sell" else (above, below)

@@ -19,7 +19,7 @@ from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.account import Account
-from quorum.schemas.book.INSTR import Instrument
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
 
 PRICE = Decimal(5000)
@@ -68,9 +68,13 @@ class Rig:
 
     def move(self, bid: int, depth: int | None = None) -> None:
         with self.engine.lock:
-            self.engine.set_price(self.instrument, Decimal(bid), Decimal(bid + 1), None if depth is None else Decimal(depth))
+            self.engine.set_price(
+                self.instrument, Decimal(bid), Decimal(bid + 1), None if depth is None else Decimal(depth)
+            )
 
-    def order(self, side: Any = "buy", quantity: int | str = 2, *, limit: int | str = 0, stop: int = 0, **more: Any) -> Placement:
+    def order(
+        self, side: Any = "buy", quantity: int | str = 2, *, limit: int | str = 0, stop: int = 0, **more: Any
+    ) -> Placement:
         self.placed += 1
         placement = Placement(
             id=f"abcdef{self.placed:026x}",
@@ -126,7 +130,9 @@ def direct_rig(market: Market, **more: Any) -> Iterator[Rig]:
 
 
 @contextmanager
-def ccxt_rig(exchange: str, adapter: type[CcxtVenue], wire: type[Dialect], market: Market, **more: Any) -> Iterator[Rig]:
+def ccxt_rig(
+    exchange: str, adapter: type[CcxtVenue], wire: type[Dialect], market: Market, **more: Any
+) -> Iterator[Rig]:
     engine = engine_of(market, **more)
     dialect = wire(engine, Faults(engine))
     instrument = Instrument(id=market.instrument)

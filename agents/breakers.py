@@ -35,6 +35,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import Booking, OrderFilled, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.placements import DifferenceFound
 
 _RESETS = {"daily_loss": "new_day", "backlog": "caught_up"}
 """Reasons for an automatic reset other than a cooldown."""
@@ -141,6 +142,7 @@ class Breakers(Agent[BreakersState]):
             ConsensusReached: self.on_consensus_reached,
             ConsensusFailed: self.on_consensus_failed,
             BookResumed: self.on_book_resumed,
+            DifferenceFound: self.on_difference_found,
             RuleFailed: self.on_rule_failed,
             BacklogFound: self.on_backlog_found,
         }
@@ -223,6 +225,11 @@ class Breakers(Agent[BreakersState]):
         if not broken or "invariant" in self.state.tripped:
             return []
         text = f"{event.key}: {broken}; nothing is opened until an operator resumes the book"
+        return self._halt(event, "invariant", text)
+
+    def on_difference_found(self, event: DifferenceFound) -> list[Event]:
+        """Block new positions until an operator resumes the book."""
+        text = f"{event.key}: {event.text}. {event.advice} Nothing is opened until an operator resumes the book."
         return self._halt(event, "invariant", text)
 
     def on_rule_failed(self, event: RuleFailed) -> list[Event]:

@@ -9,7 +9,17 @@ from typing import Any
 from quorum.agents.consensus import takes_side
 from quorum.replay.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event
-from quorum.schemas.events import accounting, control, decisions, execution, market, operations, texts, verdicts
+from quorum.schemas.events import (
+    accounting,
+    control,
+    decisions,
+    execution,
+    market,
+    operations,
+    placements,
+    texts,
+    verdicts,
+)
 
 MAX_CHARS = 400
 _BREAKER_UNITS = {"drawdown": " %", "daily_loss": " %", "flash_move": " %", "losing_streak": "", "model_outage": ""}
@@ -135,6 +145,10 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.FundingPaid: lambda e: (
         f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))} of funding on {e.key}"
     ),
+    placements.PlacementStarted: lambda e: f"The executor sends a {e.order_type} order for {e.quantity:f} {e.key}",
+    placements.PlacementChanged: lambda e: f"The order at the venue is {e.status}",
+    placements.AccountReconciled: lambda e: f"Book and venue agree on {e.key}",
+    placements.DifferenceFound: lambda e: f"Book and venue differ on {e.key}: {e.text}",
     execution.PositionAdjusted: lambda e: f"The position in {e.key} changed by {e.quantity:+f} ({e.reason})",
     accounting.PositionChanged: _position,
     accounting.EquityMarked: lambda e: f"Equity is {number(e.equity)}",

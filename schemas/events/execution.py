@@ -95,6 +95,8 @@ class OrderFilled(Event, frozen=True, kw_only=True):
     """In the book's currency; a negative fee is a rebate."""
     leaves_quantity: DecimalSizeOrZero
     liquidity: Literal["maker", "taker"] = _TAKER
+    fee_currency: Label = ""
+    """Set if the venue took the fee from a third currency, such as BNB. `fee` is still its value in the book's."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""

@@ -37,14 +37,18 @@ NUMBERS = {
         TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
     "price paid": "OrderFilled.price TradeApproved.price",
     "level": """
+        PlacementStarted.limit_price PlacementStarted.trigger_price
         OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
         TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance
         TradeApproved.target_distance""",
     "size": """
+        PlacementStarted.quantity
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
-    "size or zero": "QuoteTicked.bid_size QuoteTicked.ask_size BarClosed.volume OrderFilled.leaves_quantity",
+    "size or zero": """
+        QuoteTicked.bid_size QuoteTicked.ask_size BarClosed.volume OrderFilled.leaves_quantity
+        PlacementChanged.filled""",
     "notional": "ConfirmationRequested.notional OrderRequested.max_notional TradeApproved.max_notional",
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
@@ -73,6 +77,7 @@ NUMBERS = {
         PositionWanted.position PositionPredicted.position""",
     "0 to 100": "PricePart.rsi",
     "time": """
+        PlacementStarted.send_by
         VerdictRequested.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
         BacklogFound.until""",
     "time or zero": """
@@ -83,6 +88,7 @@ NUMBERS = {
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow""",
     "money": """
+        AccountReconciled.balance
         OrderFilled.fee Clamp.value
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
@@ -134,6 +140,7 @@ MULTILINE = {
         ProcessingFailed.error
         InstructionPart.text TextPart.text""",
     2_000: """
+        PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
@@ -146,6 +153,8 @@ MULTILINE = {
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
 MAY_BE_EMPTY = """
+    PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
+    DifferenceFound.advice OrderFilled.fee_currency
     TweetPosted.author TweetPosted.url NewsPublished.source NewsPublished.text NewsPublished.url
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256
     VerdictFailed.repeats ModelCallEnded.detail ModelCallEnded.reply ModelCallEnded.reply_sha256

@@ -15,13 +15,26 @@ from quorum.schemas.events import (
     lifecycle,
     market,
     operations,
+    placements,
     predictions,
     texts,
     verdicts,
 )
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Topic
 
-MODULES = (accounting, control, decisions, execution, lifecycle, market, operations, predictions, texts, verdicts)
+MODULES = (
+    accounting,
+    control,
+    decisions,
+    execution,
+    lifecycle,
+    market,
+    operations,
+    placements,
+    predictions,
+    texts,
+    verdicts,
+)
 
 
 def test_every_event_type_belongs_to_exactly_one_topic() -> None:

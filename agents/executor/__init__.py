@@ -1,0 +1,1 @@
+"""The executor for real venues, as a pure state machine. Start reading at `core.py`."""

@@ -1,0 +1,228 @@
+"""The executor's step: `step(state, input) -> state, events, commands`.
+
+    a request  is noted                                                       ledger.py
+    an answer  becomes events                                                 reports.py, trades.py, reconcile.py
+    a tick     compares what should be at the venue with what is,             protection.py, entries.py
+               and gives the one most urgent command
+
+No sequence of steps is stored, so there is none to resume after a crash. The caller makes the events durable before it
+carries out the command, and answers the command before the next tick. docs/executor.md has the bounds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from decimal import localcontext
+
+from quorum.agents.executor import entries, ledger, protection, reconcile, reports, trades
+from quorum.agents.executor import messages as m
+from quorum.agents.executor.state import NEVER, OVERLAP_NS, POLL_NS, SEND_WITHIN_NS, Backoff, Line, Order, Placed, State
+from quorum.agents.executor.wishes import Draft, Rank, Wish
+from quorum.agents.rules.money import CONTEXT, plain
+from quorum.schemas.base import NS_PER_S, Event, derived_id
+from quorum.schemas.book.account import Account
+from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
+from quorum.schemas.events.placements import PlacementStarted
+from quorum.schemas.venue import Market, Refusal
+
+PAUSES_S = (0.25, 0.5, 1, 2, 4, 8, 15)
+"""Time without any call after 1, 2, 3, … failures in a row. The call that failed waits twice as long, so that one
+broken endpoint does not starve the others."""
+
+
+def restore(book: str, account: Account, markets: Iterable[Market], history: Iterable[Event]) -> State:
+    """Build the state from a book's `orders` and `fills`. `markets` are the instruments that may be traded."""
+    state = State(book, account, {market.instrument: Line(market) for market in markets})
+    applied: set[tuple[type[Event], str]] = set()
+    with localcontext(CONTEXT):
+        for event in history:
+            if (type(event), event.id) in applied:
+                continue
+            applied.add((type(event), event.id))
+            if isinstance(event, m.Request):
+                ledger.take(state, event)
+            else:
+                ledger.apply(state, event)
+    return state
+
+
+def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Command]]:
+    """Apply one input. The state is updated in place, like an agent's. Only a tick leads to a command."""
+    commands: list[m.Command] = []
+    with localcontext(CONTEXT):
+        if isinstance(given, m.Tick):
+            state.now = state.asked_at = given.now
+            commands = _on_tick(state)
+        elif isinstance(given, m.Answer):
+            state.now, state.turn = given.now, state.turn + 1
+            _on_answer(state, given)
+        else:
+            ledger.take(state, given)
+    events, state.outbox = state.outbox, []
+    return state, events, commands
+
+
+# Ticks
+
+
+def _on_tick(state: State) -> list[m.Command]:
+    ledger.turn_day(state, state.now)
+    if not state.round and state.now >= state.reconcile_at:
+        state.round = reconcile.reads(state)
+    wishes = [Wish(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
+    for order in list(state.strays.values()):
+        ledger.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
+    for line in state.lines.values():
+        if (line.orders or line.live) and not state.is_read_only:
+            _settle(state, line)
+            wishes += _changes(state, line)
+        wishes += _questions(state, line)
+    ready = [wish for wish in wishes if _is_ready(state, wish)]
+    if not ready or state.now < state.pause.until:
+        return []
+    what = min(ready, key=lambda wish: (wish.rank, wish.due)).what
+    if isinstance(what, list):
+        return [_place(state, what)]
+    return [_cancel(state, what) if isinstance(what, Placed) else what]
+
+
+def _settle(state: State, line: Line) -> None:
+    """Write what follows from the state and the time. No order ends while one of its placements may still trade."""
+    for order in list(line.orders.values()):
+        if _is_over(state, order) and not line.placed(order):
+            ledger.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
+    protection.settle(state, line)
+    entries.settle(state, line)
+
+
+def _is_over(state: State, order: Order) -> bool:
+    return not order.is_wanted or 0 < order.request.expires_at <= state.now
+
+
+def _changes(state: State, line: Line) -> list[Wish]:
+    """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
+    if not line.opened_at:
+        return []
+    wishes = [Wish(Rank.CANCEL, p) for p in line.live.values() if p.status == "canceling" or _is_over(state, p.order)]
+    wishes += protection.wishes(state, line)
+    if all(wish.rank is Rank.POLL for wish in wishes):
+        wishes += entries.wishes(state, line)
+    return wishes
+
+
+def _questions(state: State, line: Line) -> Iterator[Wish]:
+    for placed in line.live.values():
+        if placed.find_at <= state.now:
+            yield Wish(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
+    for placed in trades.to_identify(state, line):
+        yield Wish(Rank.CLARIFY, m.Find(placed.placement))
+    if line.live and state.orders_at <= state.now:
+        yield Wish(Rank.POLL, m.ReadOrders(), state.orders_at)
+    if line.opened_at and line.trades_at <= state.now and (line.is_stale or line.live or line.position):
+        read = m.ReadTrades(line.market.instrument, line.trades_until - OVERLAP_NS)
+        yield Wish(Rank.POLL if line.is_steady else Rank.CLARIFY, read, line.trades_at)
+
+
+def _is_ready(state: State, wish: Wish) -> bool:
+    what = wish.what
+    if isinstance(what, Placed):  # one that is unconfirmed is looked up first: a cancel could overtake it
+        return what.status in ("open", "canceling") and what.cancel_at <= state.now
+    endpoint = (m.Place, what[0].order.request.id) if isinstance(what, list) else _endpoint(state, what)
+    backoff = state.backoffs.get(endpoint)
+    return max(wish.due, backoff.until if backoff else 0) <= state.now
+
+
+def _place(state: State, drafts: list[Draft]) -> m.Place:
+    """Record placements, each under a client order id that has never been used."""
+    names = [derived_id(draft.order.request.id, "placement", draft.order.placements) for draft in drafts]
+    line = state.lines[drafts[0].order.request.instrument]
+    for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
+        request = draft.order.request
+        ledger.write(
+            state,
+            PlacementStarted,
+            name,
+            request.instrument,
+            cause=request.id,
+            order=request.id,
+            order_type=draft.order_type,
+            quantity=plain(draft.quantity),
+            time_in_force=draft.time_in_force,
+            send_by=min(state.now + SEND_WITHIN_NS, (draft.order.role == "entry" and request.place_by) or NEVER),
+            limit_price=draft.limit_price and plain(draft.limit_price),
+            trigger_price=draft.trigger_price and plain(draft.trigger_price),
+            partner="" if partner == name else partner,
+        )
+    return m.Place(tuple(line.live[name].placement for name in names))
+
+
+def _cancel(state: State, placed: Placed) -> m.Cancel:
+    """Record a cancel, so that an executor that has been replaced cannot start one. It ends both legs of an OCO."""
+    for leg in (placed, state.lines[placed.placement.instrument].live.get(placed.partner)):
+        if leg:
+            ledger.signal(state, leg, "cancel")
+            leg.find_at = 0
+    return m.Cancel(placed.placement, placed.venue_orders[-1] if placed.venue_orders else "")
+
+
+# Answers
+
+
+def _on_answer(state: State, answer: m.Answer) -> None:
+    command, result = answer.command, answer.result
+    _pace(state, command, result)
+    if isinstance(command, m.Cancel):  # repeated until a lookup shows the end, whatever the venue has answered
+        placed = state.lines[command.placement.instrument].live[command.placement.id]
+        placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
+    if isinstance(result, m.Failure):
+        return
+    if state.round and _endpoint(state, state.round[0]) == _endpoint(state, command):
+        del state.round[0]
+    _learn(state, answer)
+    for line in state.lines.values():
+        trades.book_trades(state, line)
+
+
+def _learn(state: State, answer: m.Answer) -> None:
+    result = answer.result
+    match answer.command:
+        case m.Place(placements):
+            reports.on_placed(state, placements, result)
+        case m.Find(placement):
+            reports.on_found(state, placement, result)
+        case m.ReadOrders():
+            reports.on_open_orders(state, result)
+        case m.ReadTrades(instrument, since):
+            trades.on_trades(state, state.lines[instrument], since, result)
+        case m.ReadFunding(instrument, since):
+            trades.on_funding(state, state.lines[instrument], since, result)
+        case m.ReadHoldings():
+            reconcile.on_holdings(state, result)
+        case m.ReadQuote(instrument):
+            line = state.lines[instrument]
+            line.quote, line.quoted_at, line.last_price = result, state.now, result.bid
+
+
+def _pace(state: State, command: m.Command, result: object) -> None:
+    """Back off after a failure or a rate limit, and bring the next reconciliation forward."""
+    now, endpoint = state.now, _endpoint(state, command)
+    if isinstance(result, m.Failure | Refusal):
+        state.reconcile_at = min(state.reconcile_at, now + POLL_NS)
+        if isinstance(result, m.Failure) or result.kind in ("busy", "late"):
+            state.backoffs = {key: each for key, each in state.backoffs.items() if each.until > now - OVERLAP_NS}
+            for backoff, factor in ((state.pause, 1), (state.backoffs.setdefault(endpoint, Backoff()), 2)):
+                wait_s = max(factor * PAUSES_S[min(backoff.failures, len(PAUSES_S) - 1)], result.retry_after_s)
+                backoff.failures, backoff.until = backoff.failures + 1, now + int(wait_s * NS_PER_S)
+            return
+    state.pause.failures = 0
+    state.backoffs.pop(endpoint, None)
+
+
+def _endpoint(state: State, command: m.Command) -> tuple[type, str]:
+    """Return what repeats of a command have in common."""
+    if isinstance(command, m.Place):
+        first = command.placements[0]
+        return m.Place, state.lines[first.instrument].live[first.id].order.request.id
+    if isinstance(command, m.Find | m.Cancel):
+        return type(command), command.placement.id
+    return type(command), getattr(command, "instrument", "")

@@ -1,0 +1,131 @@
+"""Decides whether, when and in what size an entry is sent. Only entries are subject to the account's limits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+from quorum.agents.executor.ledger import end
+from quorum.agents.executor.messages import ReadQuote
+from quorum.agents.executor.protection import has_passed
+from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, Line, Order, State, total
+from quorum.agents.executor.wishes import Draft, Rank, Wish
+from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent
+from quorum.agents.rules.order import SIGN
+from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
+
+MARGIN = Decimal("1.002")
+"""A market entry is sized to stay within its notional if the price rises by this factor."""
+COLLAR = Decimal("1.01")
+"""A market buy with a `max_notional` pays at most this multiple of the ask. Venues refuse limits that are far away."""
+MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
+
+
+def settle(state: State, line: Line) -> None:
+    """Withdraw entries whose stop or target has triggered, and end those that are over or can never be sent."""
+    for order in list(line.orders.values()):
+        if order.role != "entry":
+            continue
+        for other in line.orders.values():
+            if other.is_triggered and other.lot == order.lot:
+                order.cancel_reason = order.cancel_reason or f"its {other.role} has triggered"
+        if line.placed(order):
+            continue
+        if order.is_accepted:
+            end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional")
+        elif 0 < order.request.place_by < state.now:
+            end(state, order, OrderExpired)
+        elif objection := _objection(state, line, order):
+            end(state, order, OrderRejected, objection)
+
+
+def wishes(state: State, line: Line) -> Iterator[Wish]:
+    """Yield the next step for the oldest entry that has not been sent. End it if the price rules it out."""
+    order = next((o for o in line.orders.values() if o.role == "entry" and o.is_wanted and not line.placed(o)), None)
+    if order is None or _must_wait(state, line, order):
+        return
+    request = order.request
+    price = line.price(request.side, state.now)
+    if price is None:
+        yield Wish(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
+        return
+    worst = request.limit_price or max(price, request.trigger_price or ZERO) * MARGIN
+    unit = (worst if request.side == "buy" else max(worst, price)) * line.market.multiplier
+    held = abs(line.position) + total(placed.left for placed in line.live.values() if placed.order.role == "entry")
+    quantity = order.left
+    if request.max_notional is not None:
+        quantity = min(quantity, floor_to_step(request.max_notional / unit - held, line.market.lot_size))
+    if _is_stopped_out(state, line, order):
+        end(state, order, OrderCanceled, "the market has passed its stop")
+    elif quantity <= ZERO:
+        end(state, order, OrderCanceled, "max_notional leaves no room for it")
+    elif breach := _breach(state, line, order, quantity, unit, held):
+        end(state, order, OrderRejected, breach)
+    else:
+        yield Wish(Rank.ENTER, [_draft(line, order, quantity, price, held)], order.arrival)
+
+
+def _draft(line: Line, order: Order, quantity: Decimal, price: Decimal, held: Decimal) -> Draft:
+    request, market = order.request, line.market
+    if request.order_type == "market" and request.side == "buy" and request.max_notional is not None:
+        most = min(request.max_notional / ((held + quantity) * market.multiplier), price * COLLAR)
+        return Draft(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
+    draft = Draft(order, request.order_type, quantity, request.limit_price, request.trigger_price)
+    return draft._replace(time_in_force="post_only") if request.post_only else draft
+
+
+def _must_wait(state: State, line: Line, order: Order) -> bool:
+    """Return whether something is unclear, or an earlier exit must free the position or the cash first."""
+    if state.differences or state.foreign_orders or state.now - state.reconciled_at > MAX_UNRECONCILED_NS:
+        return True
+    return not line.is_steady or any(
+        other.role == "exit"
+        and other.arrival < order.arrival
+        and (each is line or state.now - other.request.observed_at < POLL_NS)
+        for each in state.lines.values()
+        for other in each.orders.values()
+    )
+
+
+def _is_stopped_out(state: State, line: Line, entry: Order) -> bool:
+    for order in line.orders.values():
+        if order.role == "stop" and order.lot == entry.lot and order.is_wanted:
+            trigger, price = order.request.trigger_price, line.price(order.request.side, state.now)
+            if trigger and price and has_passed(order, trigger, price):
+                return True
+    return False
+
+
+def _objection(state: State, line: Line, order: Order) -> str:
+    """Return why an entry is ruled out at any price, or an empty string."""
+    request, market = order.request, line.market
+    if found := next((each for each, count in state.differences.items() if count > 1), None):
+        return f"book and venue differ: {found.text}"
+    if market.kind == "spot" and request.side == "sell":
+        return "a spot account cannot sell short"
+    if floor_to_step(request.quantity, market.lot_size) != request.quantity:
+        return f"the quantity is not a multiple of the venue's lot size {plain(market.lot_size)}"
+    if request.limit_price and floor_to_step(request.limit_price, market.tick_size) != request.limit_price:
+        return f"the limit is not a multiple of the venue's tick size {plain(market.tick_size)}"
+    return ""
+
+
+def _breach(state: State, line: Line, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> str:
+    """Return the limit that an entry would break, or an empty string. `unit` is the notional of one unit."""
+    account, market = state.account, line.market
+    if line.position * SIGN[order.request.side] < ZERO:
+        return "the position on the other side is still open"
+    if quantity < market.min_quantity or quantity * unit < market.min_notional:
+        return f"the venue's minimum is a quantity of {market.min_quantity} and a notional of {market.min_notional}"
+    open_loss = total(
+        max(each.cost - each.position * each.last_price * each.market.multiplier, ZERO) for each in state.lines.values()
+    )
+    limits = (
+        ("max_order_notional", account.max_order_notional, quantity * unit),
+        ("max_position_notional", account.max_position_notional, (held + quantity) * unit),
+        ("max_orders_per_day", account.max_orders_per_day, Decimal(state.entries_today + (not order.placements))),
+        ("max_daily_loss", account.max_daily_loss, open_loss - state.pnl_today),
+    )
+    return next(
+        (f"{to_cent(value)} exceeds the account's {name} of {most}" for name, most, value in limits if value > most), ""
+    )

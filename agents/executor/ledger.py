@@ -1,0 +1,255 @@
+"""Applies the log to the state. New events and a restart take the same path, so they cannot disagree.
+
+A crash may cut the log after any event, even within one step. Every prefix is therefore a state to continue from.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
+from quorum.agents.executor.messages import Request
+from quorum.agents.executor.state import Difference, Line, Lot, Order, Placed, State, total
+from quorum.agents.portfolio import Position, change_position
+from quorum.agents.rules.money import ZERO, plain
+from quorum.agents.rules.order import PROTECTIVE, SIGN
+from quorum.schemas.base import NS_PER_DAY, Event, derived_id
+from quorum.schemas.events.execution import (
+    CancelRequested,
+    FundingPaid,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    OrderRole,
+    OrderType,
+    PositionAdjusted,
+)
+from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, PlacementChanged, PlacementStarted
+from quorum.schemas.fields import as_name
+from quorum.schemas.venue import Placement
+
+MAX_SEEN = 4096
+"""Number of order ids that are remembered. An older repeat is recognized by its `seq`."""
+MAX_PAST = 256
+"""Number of finished placements that are remembered per instrument, for late trades."""
+_REDUCING: dict[OrderType, OrderRole] = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "target"}
+
+
+# Writing
+
+
+def write(state: State, kind: type[Event], event_id: str, key: str, at: int = 0, **fields: Any) -> None:  # noqa: ANN401
+    """Emit an event and apply it. `at` is the venue's time, if it gave one."""
+    now = state.now
+    event = kind(id=event_id, key=key, book=state.book, occurred_at=min(at or now, now), observed_at=now, **fields)
+    state.outbox.append(event)
+    apply(state, event)
+
+
+def accept(state: State, order: Order, venue_order: str = "") -> None:
+    """Tell the desk that an order is working, unless it has been answered."""
+    if not (order.is_accepted or order.is_ended):
+        name, key = order.request.id, order.request.instrument
+        write(state, OrderAccepted, f"{name}/accepted", key, cause=name, order=name, venue_order=venue_order)
+
+
+def end(state: State, order: Order, kind: type[OrderCanceled | OrderRejected | OrderExpired], reason: str = "") -> None:
+    """End an order. One that was accepted can no longer be rejected, and is canceled instead."""
+    if kind is OrderRejected and order.is_accepted:
+        kind = OrderCanceled
+    name, why = order.request.id, {} if kind is OrderExpired else {"reason": as_name(reason)}
+    write(state, kind, f"{name}/end", order.request.instrument, 0, cause=name, order=name, **why)
+
+
+def signal(state: State, placed: Placed, what: Signal, venue_order: str = "", reason: str = "") -> None:
+    """Move a placement through the table of transitions. Record a new status, or a new id at the venue."""
+    status, name = TRANSITIONS.get((placed.status, what), placed.status), placed.placement.id
+    if venue_order in placed.venue_orders:
+        venue_order = ""
+    if status != placed.status or venue_order:
+        write(
+            state,
+            PlacementChanged,
+            f"{name}/{placed.changes}",
+            placed.placement.instrument,
+            cause=name,
+            placement=name,
+            status=status,
+            filled=plain(max(placed.reported, placed.booked)),
+            venue_order=venue_order,
+            reason=as_name(reason),
+        )
+
+
+def report(state: State, found: Difference) -> None:
+    """Emit a difference, which halts the book."""
+    name, text = derived_id(f"{found.instrument}/{found.text}", state.book, state.now), as_name(found.text)
+    write(state, DifferenceFound, name, found.instrument, about=found.kind, text=text, advice=found.advice)
+
+
+# Applying
+
+
+def take(state: State, request: Request) -> None:
+    """Apply a record of `orders`."""
+    line = state.lines.get(request.instrument)
+    if isinstance(request, CancelRequested):
+        if line and request.order in line.orders:
+            line.orders[request.order].cancel_reason = request.reason or "requested"
+        return
+    if request.id in state.seen or 0 < request.seq <= state.forgotten_seq or (line and request.id in line.orders):
+        return
+    state.seen[request.id] = request.seq
+    if len(state.seen) > MAX_SEEN:
+        state.forgotten_seq = max(state.forgotten_seq, state.seen.pop(next(iter(state.seen))))
+    state.arrivals += 1
+    order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
+    if line:
+        line.orders[request.id] = order
+        if order.role == "exit" and not line.market.has_reduce_only:
+            line.doubt()
+    elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.lines):
+        state.strays[request.id] = order
+
+
+def apply(state: State, event: Event) -> None:
+    """Apply a record of `fills`."""
+    line = state.lines.get(event.key)
+    if line is None:
+        state.strays.pop(getattr(event, "order", ""), None)
+        return
+    turn_day(state, event.observed_at)
+    match event:
+        case OrderAccepted() if event.order in line.orders:
+            line.orders[event.order].is_accepted = True
+        case OrderCanceled() | OrderRejected() | OrderExpired():
+            _close(line, event.order)
+        case PlacementStarted():
+            _start(state, line, event)
+        case PlacementChanged():
+            _change(line, event)
+        case OrderFilled():
+            _fill(state, line, event)
+        case PositionAdjusted():
+            _adjust(state, line, event)
+        case FundingPaid():
+            line.booked[event.id] = event.occurred_at
+            line.funding_until = max(line.funding_until, event.occurred_at)
+            _pay(state, event.amount, event.amount)
+        case AccountReconciled():
+            _agree(state, line, event)
+
+
+def turn_day(state: State, now: int) -> None:
+    """Reset the daily limits at midnight UTC."""
+    if now // NS_PER_DAY > state.day:
+        state.day, state.entries_today, state.pnl_today = now // NS_PER_DAY, 0, ZERO
+
+
+def margined_cost(state: State) -> Decimal:
+    """Return the cost of perpetual positions, which the book takes from its cash and a venue does not."""
+    return total(line.cost for line in state.lines.values() if line.market.kind == "perpetual")
+
+
+def _agree(state: State, line: Line, event: AccountReconciled) -> None:
+    at = event.occurred_at
+    line.opened_at, line.agreed_at = line.opened_at or at, at
+    line.trades_until, line.funding_until = max(line.trades_until, at), max(line.funding_until, at)
+    if event.balance is not None:
+        state.balance = event.balance - margined_cost(state)
+
+
+def _close(line: Line, order_id: str) -> None:
+    if order := line.orders.pop(order_id, None):
+        order.is_ended = True
+    if order_id in line.lots and not line.lots[order_id].quantity:
+        del line.lots[order_id]
+
+
+def _start(state: State, line: Line, event: PlacementStarted) -> None:
+    order = line.orders[event.order]
+    placement = Placement(
+        id=event.id,
+        instrument=event.key,
+        side=order.request.side,
+        order_type=event.order_type,
+        quantity=event.quantity,
+        limit_price=event.limit_price,
+        trigger_price=event.trigger_price,
+        time_in_force=event.time_in_force,
+        reduce_only=order.request.reduce_only and line.market.has_reduce_only,
+        send_by=event.send_by,
+    )
+    line.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at)
+    state.entries_today += order.role == "entry" and not order.placements
+    order.placements += 1
+    order.is_triggered |= order.role in PROTECTIVE and event.order_type == "market"
+
+
+def _change(line: Line, event: PlacementChanged) -> None:
+    placed = line.known(event.placement)
+    if placed is None:
+        return
+    placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
+    placed.changes += 1
+    placed.order.last_reason = event.reason or placed.order.last_reason
+    if event.venue_order:
+        placed.venue_orders += (event.venue_order,)
+    source, target = (line.live, line.past) if event.status in DONE else (line.past, line.live)
+    source.pop(event.placement, None)
+    if event.status != "refused":
+        target[event.placement] = placed
+    if len(line.past) > MAX_PAST:
+        del line.past[next(iter(line.past))]
+
+
+def _fill(state: State, line: Line, event: OrderFilled) -> None:
+    line.booked[event.id], line.last_price = event.occurred_at, event.price
+    if not any(placed.reported > placed.booked for placed in line.live.values() if placed.placement.id != event.cause):
+        line.trades_until = max(line.trades_until, event.occurred_at)
+    placed = line.known(event.cause)
+    order = placed.order if placed else line.orders.get(event.order)
+    if placed:
+        placed.booked += event.quantity
+    if order:
+        order.filled += event.quantity
+        order.is_triggered |= order.role in PROTECTIVE
+        if order.role == "entry":
+            line.lots.setdefault(event.order, Lot(event.price))
+    _trade(state, line, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
+    _pay(state, ZERO if event.fee_currency else event.fee, event.fee)
+    if not event.leaves_quantity:
+        _close(line, event.order)
+
+
+def _adjust(state: State, line: Line, event: PositionAdjusted) -> None:
+    line.booked[event.id] = event.occurred_at
+    if event.reason == "dust":
+        line.dust -= event.quantity
+    order = line.orders.get(event.order)
+    _trade(state, line, event.quantity, event.price, order.lot if order else event.order)
+
+
+def _trade(state: State, line: Line, change: Decimal, price: Decimal, own_lot: str) -> None:
+    """Change the position. What it closes comes out of `own_lot` first, then out of the oldest lots."""
+    closed = min(abs(change), abs(line.position)) if change * line.position < ZERO else ZERO
+    opened = abs(change) - closed
+    for name in (own_lot, *line.lots):
+        if lot := line.lots.get(name):
+            taken = min(lot.quantity, closed)
+            lot.quantity, closed = lot.quantity - taken, closed - taken
+    if own_lot in line.lots:
+        line.lots[own_lot].quantity += opened
+    line.lots = {name: lot for name, lot in line.lots.items() if lot.quantity or name in line.orders}
+    position, notional = Position(quantity=line.position, cost=line.cost), change * price * line.market.multiplier
+    _pay(state, notional, -change_position(position, change, notional))
+    line.position, line.cost = position.quantity, position.cost
+
+
+def _pay(state: State, cash: Decimal, loss: Decimal) -> None:
+    state.pnl_today -= loss
+    if state.balance is not None:
+        state.balance -= cash

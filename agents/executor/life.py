@@ -1,0 +1,38 @@
+"""The life of a placement, one order at the venue, as a table. No placement is ever sent twice.
+
+sent ──▶ open ──▶ canceling ──▶ ending ──▶ ended      the venue has ended it, and its trades add up
+ ├─────────┴──────────┴───────▶ missing ─▶ lost       the venue does not know it; it may still turn up
+ └───────────────────────────────────────▶ refused    it never existed
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from quorum.schemas.events.placements import PlacementStatus
+
+Signal = Literal["seen_open", "seen_ended", "refusal", "cancel", "absent", "trades_read", "trades_add_up"]
+"""`absent`: the venue does not know the order, and was asked after the request could no longer arrive."""
+
+TRANSITIONS: dict[tuple[PlacementStatus, Signal], PlacementStatus] = {
+    ("sent", "seen_open"): "open",
+    ("sent", "seen_ended"): "ending",
+    ("sent", "refusal"): "refused",
+    ("sent", "absent"): "missing",
+    ("open", "cancel"): "canceling",
+    ("open", "seen_ended"): "ending",
+    ("open", "trades_add_up"): "ended",
+    ("open", "absent"): "missing",
+    ("canceling", "seen_ended"): "ending",
+    ("canceling", "trades_add_up"): "ended",
+    ("canceling", "absent"): "missing",
+    ("ending", "trades_add_up"): "ended",
+    ("missing", "seen_open"): "open",
+    ("missing", "seen_ended"): "ending",
+    ("missing", "trades_read"): "lost",
+    ("lost", "seen_open"): "open",
+    ("lost", "seen_ended"): "ending",
+}
+"""(status, signal) to the next status. Any other pair changes nothing: venues repeat themselves and answer from caches.
+A timeout is no signal, because it says nothing about the order."""
+DONE: tuple[PlacementStatus, ...] = ("ended", "refused", "lost")

@@ -1,0 +1,228 @@
+"""Derives which stops, targets and exits should be at the venue, and the next safe step towards that.
+
+Unless the venue itself enforces reduce-only, the orders that may trade never add up to more than the position. An
+order therefore counts until the venue has confirmed its end, and an exit waits until the stops have made room.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import NamedTuple
+
+from quorum.agents.executor.ledger import accept, end, write
+from quorum.agents.executor.messages import ReadQuote
+from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Line, Order, Placed, State, total
+from quorum.agents.executor.wishes import Draft, Rank, Wish
+from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick
+from quorum.agents.rules.order import PROTECTIVE, SIGN
+from quorum.schemas.base import derived_id
+from quorum.schemas.events.execution import OrderCanceled, OrderRejected, PositionAdjusted, Side
+
+MAX_SLICES = 3
+"""Number of orders at the venue that make up one stop. Binance allows five stop orders per spot market."""
+
+
+class Cover(NamedTuple):
+    """The quantity that a stop or target must close, and its trigger."""
+
+    order: Order
+    quantity: Decimal
+    trigger: Decimal
+
+
+def covers(line: Line) -> list[Cover]:
+    """Return the stops and targets that have something to close. Of two for one entry, the later counts."""
+    latest = {(o.lot, o.role): o for o in line.orders.values() if o.role in PROTECTIVE and o.is_wanted}
+    found: list[Cover] = []
+    for order in latest.values():
+        request, lot = order.request, line.lots.get(order.lot)
+        held = lot.quantity if lot else ZERO if request.protects else order.left
+        taken = total(cover.quantity for cover in found if cover.order.role == order.role)
+        quantity, trigger = min(held, order.left, line.closable(request.side) - taken), request.trigger_price
+        if lot and request.trigger_distance:
+            trigger = lot.first_price + _direction(order) * request.trigger_distance
+        if quantity > ZERO and trigger is not None:
+            found.append(Cover(order, quantity, to_tick(trigger, line.market.tick_size)))
+    return found
+
+
+def has_passed(order: Order, trigger: Decimal, price: Decimal) -> bool:
+    """Return whether a price has reached the trigger of a stop or target."""
+    return (price - trigger) * _direction(order) >= ZERO
+
+
+def _direction(order: Order) -> int:
+    """Return 1 if a rising price triggers the order, -1 if a falling one does."""
+    return SIGN[order.request.side] * (1 if order.role == "stop" else -1)
+
+
+# What follows without asking the venue
+
+
+def settle(state: State, line: Line) -> None:
+    """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
+    for cover in covers(line):
+        _watch(state, line, cover)
+        if cover.order.is_triggered and not any(p.order.lot == cover.order.lot for p in line.live.values()):
+            _write_off(state, line, cover.order, cover.quantity)
+    for order in list(line.orders.values()):
+        if order.role in PROTECTIVE:
+            accept(state, order)
+        elif order.role == "exit" and not line.placed(order):
+            _settle_exit(state, line, order)
+
+
+def _watch(state: State, line: Line, cover: Cover) -> None:
+    order = cover.order
+    if order.is_triggered:
+        return
+    price = line.price(order.request.side, state.now)
+    is_due = order.role == "stop" and order.failures >= MAX_FAILURES  # no position is kept without a stop
+    if price is not None and has_passed(order, cover.trigger, price):
+        if not order.passed_at:
+            order.passed_at = line.quoted_at
+            line.doubt()
+        is_due |= not _rests(line, cover) or line.quoted_at - order.passed_at >= POLL_NS
+    elif price is not None:
+        order.passed_at = 0
+    if is_due:
+        order.is_triggered, order.failures, order.retry_at = True, 0, 0
+        line.doubt()
+
+
+def _settle_exit(state: State, line: Line, order: Order) -> None:
+    held = line.closable(order.request.side)
+    if order.request.order_type != "market":
+        end(state, order, OrderRejected, "an exit must be a market order")
+    elif order.failures >= MAX_FAILURES:
+        end(state, order, OrderRejected, order.last_reason)
+    elif line.is_steady and not _awaits_entry(line, order) and not _tradable(line, min(held, order.left)):
+        if not line.live:
+            _write_off(state, line, order, held)
+        elif held and not _tradable(line, held) and any(p.order.role != "entry" for p in line.live.values()):
+            return  # the stops go first
+        end(state, order, OrderCanceled, "the rest is too small to trade" if held else "nothing is left to close")
+
+
+def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> None:
+    """Write off coins that should be sold and are below the venue's minimum."""
+    if quantity and line.market.kind == "spot" and line.is_steady and not _tradable(line, quantity):
+        name = derived_id(f"{order.request.id}/{plain(line.dust)}", "dust", 0)
+        change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
+        write(state, PositionAdjusted, name, line.market.instrument, 0, **change)
+
+
+def _tradable(line: Line, quantity: Decimal, price: Decimal | None = None) -> Decimal:
+    """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
+    market = line.market
+    quantity = floor_to_step(quantity, market.lot_size)
+    is_cheap = market.kind == "spot" and quantity * (price or line.last_price) < market.min_notional
+    return ZERO if is_cheap or quantity < market.min_quantity else quantity
+
+
+def _rests(line: Line, cover: Cover) -> bool:
+    resting = total(placed.left for placed in line.placed(cover.order) if placed.status in ("open", "ending"))
+    return bool(resting) and cover.quantity - resting < line.market.lot_size
+
+
+def _awaits_entry(line: Line, order: Order) -> bool:
+    return any(
+        other.role == "entry" and other.arrival < order.arrival and other.request.side != order.request.side
+        for other in line.orders.values()
+    )
+
+
+# What to ask of the venue
+
+
+def wishes(state: State, line: Line) -> Iterator[Wish]:
+    """Yield the steps that bring the venue closer to what should be there."""
+    active = covers(line)
+    closer, quantity = _closer(state, line, active)
+    stops = [
+        cover
+        for cover in active
+        if cover.order.role == "stop" and not cover.order.is_triggered and not _displaces(line, closer, cover.order)
+    ]
+    for placed in line.live.values():
+        if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
+            stop = line.live.get(placed.partner) if placed.order.role == "target" else placed
+            if stop is None or not any(cover.order is stop.order for cover in stops):
+                yield Wish(Rank.CANCEL, placed)
+    if line.market.has_reduce_only or not (line.is_stale or line.unbooked):
+        if closer and quantity and _has_room(line, closer, quantity):
+            yield Wish(Rank.PROTECT, [Draft(closer, "market", quantity)])
+        for cover in stops if line.market.has_stops else ():
+            yield from _rest(line, cover, active)
+    if active:
+        every = POLL_NS if all(_rests(line, cover) for cover in active) else WATCH_NS
+        yield Wish(Rank.POLL, ReadQuote(line.market.instrument), line.quoted_at + every)
+
+
+def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None, Decimal]:
+    """Return the one order that closes at market now, and the quantity to send, which is 0 while one is under way."""
+    for placed in line.live.values():
+        if placed.order.role != "entry" and placed.placement.order_type == "market":
+            return placed.order, ZERO
+    wanted = [(cover.order, cover.quantity) for cover in active if cover.order.is_triggered]
+    for order in line.orders.values():
+        if order.role == "exit" and order.is_wanted and not _awaits_entry(line, order):
+            wanted.append((order, min(order.left, line.closable(order.request.side))))  # noqa: PERF401
+    ready = [(order, _tradable(line, size)) for order, size in wanted if size and order.retry_at <= state.now]
+    return min(ready, key=lambda pair: not pair[1]) if ready else (None, ZERO)
+
+
+def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
+    """Return whether a stop or target must leave the venue before `closer` is sent."""
+    if closer is None:
+        return False
+    return not line.market.has_reduce_only if closer.role == "exit" else closer.lot == resting.lot
+
+
+def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
+    side = closer.request.side
+    if line.market.has_reduce_only and quantity == line.closable(side):  # whichever comes second finds nothing
+        return not any(placed.reported > placed.booked for placed in line.live.values() if placed.order is closer)
+    if any(p.order.role in PROTECTIVE and _displaces(line, closer, p.order) for p in line.live.values()):
+        return False
+    return quantity <= _free(line, side)
+
+
+def _free(line: Line, side: Side) -> Decimal:
+    """Return the quantity that another order may close. The two legs of an OCO order count once."""
+    if line.market.has_reduce_only:
+        return line.closable(side)
+    closing = (p for p in line.live.values() if p.order.role != "entry" and p.placement.side == side)
+    return line.closable(side) - total(p.left for p in closing if not _is_second_leg(line, p))
+
+
+def _is_second_leg(line: Line, placed: Placed) -> bool:
+    return placed.order.role == "target" and placed.partner in line.live
+
+
+def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
+    """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
+    stop = cover.order
+    slices = [
+        placed
+        for placed in line.live.values()
+        if placed.order.role in PROTECTIVE and placed.order.lot == stop.lot and not _is_second_leg(line, placed)
+    ]
+    lacking = floor_to_step(cover.quantity, line.market.lot_size) - total(placed.left for placed in slices)
+    if not lacking:
+        return
+    if lacking < ZERO or len(slices) >= MAX_SLICES or not _tradable(line, lacking, cover.trigger):
+        if slices and all(placed.is_steady for placed in slices):
+            yield Wish(Rank.CANCEL, min(slices, key=lambda placed: placed.left))
+    elif lacking <= _free(line, stop.request.side):
+        drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
+        for target, quantity, trigger in active if line.market.has_oco and not stop.failures else ():
+            if (
+                target.role == "target"
+                and target.lot == stop.lot
+                and not target.is_triggered
+                and quantity >= cover.quantity
+            ):
+                drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
+        yield Wish(Rank.PROTECT, drafts, stop.retry_at)

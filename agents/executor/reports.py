@@ -1,0 +1,105 @@
+"""Turns what the venue says about orders into signals for the table in `life.py`. No report ever becomes a fill."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from quorum.agents.executor.ledger import accept, end, signal
+from quorum.agents.executor.state import NEVER, POLL_NS, Difference, Line, Order, Placed, State
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.events.execution import OrderRejected
+from quorum.schemas.venue import OrderReport, Placement, Refusal
+
+
+def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
+    """Apply the answer to a placement. A leg that it leaves out, or calls a duplicate, is looked up."""
+    line = state.lines[placements[0].instrument]
+    for placement in placements:
+        placed = line.live[placement.id]
+        if isinstance(result, Refusal):
+            if result.kind != "duplicate":
+                _refuse(state, line, placed, result)
+        elif listed := next((each for each in result if each.id == placement.id), None):
+            _see(state, line, placed, listed)
+
+
+def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
+    """Apply a lookup. That the venue does not know an order counts only once the request can no longer arrive."""
+    line = state.lines[placement.instrument]
+    placed = line.live.get(placement.id) or line.past[placement.id]
+    placed.found_at, placed.found_turn = state.asked_at, state.turn
+    deadline = placement.send_by + line.market.in_flight_s * NS_PER_S
+    if listed is not None:
+        _see(state, line, placed, listed)
+    elif state.asked_at <= deadline:
+        placed.find_at = min(state.again_at(placed.changed_at), deadline + 1)
+    else:
+        placed.order.failures += placed.status == "sent" and placed.order.role == "stop"
+        signal(state, placed, "absent", reason="the venue does not know the order")
+        placed.find_at = NEVER
+        line.doubt()
+
+
+def on_open_orders(state: State, listing: Sequence[OrderReport]) -> None:
+    """Apply the list of open orders. One of ours that is missing from it is looked up, never presumed ended."""
+    state.orders_at, state.foreign_orders = state.now + POLL_NS, []
+    for line in state.lines.values():
+        for placed in line.live.values():
+            if placed.status == "open":
+                placed.find_at = 0
+    for listed in listing:
+        line = state.lines[listed.instrument]
+        ours = line.known(listed.id)
+        if ours and ours.status != "ended":
+            _see(state, line, ours, listed)
+        else:
+            text = f"the open order {listed.venue_order} ({listed.side} {listed.quantity}) is not the book's"
+            advice = "Cancel it at the venue, and stop any other program that trades on this account."
+            state.foreign_orders.append(Difference("order", listed.instrument, text, advice))
+
+
+def _see(state: State, line: Line, placed: Placed, listed: OrderReport) -> None:
+    if listed.status == "rejected" and placed.status == "sent" and not listed.filled:
+        _refuse(state, line, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue"))
+        return
+    accept(state, placed.order, listed.venue_order)
+    if listed.filled > max(placed.reported, placed.booked):
+        line.doubt()
+    placed.reported = max(placed.reported, listed.filled)
+    placement, is_young = placed.placement, state.now - placed.placement.send_by < NS_PER_MIN
+    if listed.status == "open":
+        signal(state, placed, "seen_open", listed.venue_order)
+        rests = placed.status == "open" and placement.order_type != "market" and placement.time_in_force != "ioc"
+        placed.find_at = NEVER if rests else state.again_at(placed.changed_at)
+        if not is_young:
+            placed.order.failures = 0
+        return
+    if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
+        line.doubt()
+        if is_young:
+            _fail(state, placed.order)
+    reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
+    signal(state, placed, "seen_ended", listed.venue_order, reason)
+    placed.find_at = NEVER
+
+
+def _refuse(state: State, line: Line, placed: Placed, refusal: Refusal) -> None:
+    order = placed.order
+    signal(state, placed, "refusal", reason=refusal.reason)
+    if refusal.kind in ("busy", "late") or order.is_ended:
+        return
+    if order.role == "entry":
+        end(state, order, OrderRejected, refusal.reason)
+        return
+    line.doubt()  # the position may be smaller than it seems
+    if placed.partner:
+        order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
+    elif refusal.kind == "would_trigger" and not order.is_triggered:
+        order.is_triggered, order.failures = True, 0
+    else:
+        _fail(state, order)
+
+
+def _fail(state: State, order: Order) -> None:
+    order.failures += 1
+    order.retry_at = state.now + min(order.failures * NS_PER_S, POLL_NS)

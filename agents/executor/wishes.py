@@ -1,0 +1,40 @@
+"""What the executor would like to do next. Wishes are derived anew for each command, and only one is carried out."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from enum import IntEnum, auto
+from typing import Literal, NamedTuple
+
+from quorum.agents.executor.messages import Command
+from quorum.agents.executor.state import Order, Placed
+from quorum.schemas.events.execution import OrderType
+
+
+class Rank(IntEnum):
+    """Urgency, the highest first."""
+
+    CANCEL = auto()
+    PROTECT = auto()
+    CLARIFY = auto()
+    ENTER = auto()
+    POLL = auto()
+
+
+class Draft(NamedTuple):
+    """A placement before it is recorded."""
+
+    order: Order
+    order_type: OrderType
+    quantity: Decimal
+    limit_price: Decimal | None = None
+    trigger_price: Decimal | None = None
+    time_in_force: Literal["gtc", "ioc", "post_only"] = "gtc"
+
+
+class Wish(NamedTuple):
+    """Drafts to place, a placement to cancel, or a read. Within a rank, the one that is due first wins."""
+
+    rank: Rank
+    what: list[Draft] | Placed | Command
+    due: int = 0

@@ -1,0 +1,59 @@
+"""What the executor of a real account records besides its answers to orders. `key` is the instrument.
+
+These events share the topic `fills` with the answers, so a restart reads all of them in the order of writing.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Literal
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.execution import OrderType
+from quorum.schemas.fields import DecimalLevel, DecimalSize, DecimalSizeOrZero, Label, Name, Note, Time
+
+PlacementStatus = Literal["sent", "open", "canceling", "ending", "missing", "ended", "refused", "lost"]
+DifferenceKind = Literal["position", "balance", "order", "trades", "fee", "stop"]
+
+
+class PlacementStarted(Event, frozen=True, kw_only=True):
+    """The executor is about to send an order to the venue. `id` is its client order id and the `cause` of its fills."""
+
+    order: Name
+    """Id of the `OrderRequested` that it carries out, in whole or in part."""
+    order_type: OrderType
+    quantity: DecimalSize
+    time_in_force: Literal["gtc", "ioc", "post_only"]
+    send_by: Time
+    """It is not sent after this time."""
+    limit_price: DecimalLevel | None = None
+    trigger_price: DecimalLevel | None = None
+    partner: Label = ""
+    """Id of the other leg of an OCO order."""
+
+
+class PlacementChanged(Event, frozen=True, kw_only=True):
+    """The executor has learned more about a placement, or is about to cancel it."""
+
+    placement: Name
+    status: PlacementStatus
+    filled: DecimalSizeOrZero
+    """Quantity that the venue reports as filled."""
+    venue_order: Label = ""
+    reason: Note = ""
+
+
+class AccountReconciled(Event, frozen=True, kw_only=True):
+    """Book and venue agree on an instrument. Written daily; trades before the first one are not the book's."""
+
+    balance: Decimal | None = None
+    """The account's balance in the book's currency, from which later balances are predicted."""
+
+
+class DifferenceFound(Event, frozen=True, kw_only=True):
+    """Book and venue disagree. The book opens nothing until an operator resumes it."""
+
+    about: DifferenceKind
+    text: Note
+    advice: Note
+    """What the operator can do about it."""

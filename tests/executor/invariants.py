@@ -1,0 +1,107 @@
+"""What must hold between the desk, the topics and the test venue's own books. The executor's state is not read."""
+
+from __future__ import annotations
+
+from collections import Counter
+from decimal import Decimal
+
+from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.execution import (
+    OrderAccepted,
+    OrderAnswer,
+    OrderFilled,
+    OrderRequested,
+    PositionAdjusted,
+    ends_order,
+)
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from tests.executor.world import PLENTY, World
+
+ZERO = Decimal(0)
+OUTSIDERS = ("web_", "autoclose-")
+
+
+def owned(world: World, key: str) -> Decimal:
+    """Return the position at the venue, without what is not the book's or has been written off."""
+    dust = sum(e.quantity for e in world.fills if type(e) is PositionAdjusted and (e.key, e.reason) == (key, "dust"))
+    return world.engine.position(key) - world.account.other_holdings.get(key, ZERO) + dust
+
+
+def is_protected(world: World, key: str) -> bool:
+    """Return whether stops, or orders that are already closing, cover all of a position that an order could close."""
+    held, market = owned(world, key), world.engine.markets[key]
+    closing = sum(
+        order.left
+        for order in world.engine.resting.values()
+        if (order.placement.instrument, order.placement.side) == (key, "sell" if held > 0 else "buy")
+        and (order.placement.order_type in ("stop", "market") or order.triggered)
+    )
+    bare = abs(held) - closing
+    return bare < market.lot_size or (market.kind == "spot" and _is_dust(world, key, bare))
+
+
+def _is_dust(world: World, key: str, quantity: Decimal) -> bool:
+    market = world.engine.markets[key]
+    return (quantity - market.lot_size) * world.engine.quotes[key].bid < 2 * market.min_notional
+
+
+def check_agreement(world: World) -> None:
+    """Check a world that has come to rest."""
+    _check_lives(world)
+    _check_placements(world)
+    _check_accounts(world)
+    assert not world.written(DifferenceFound), f"false halt: {world.written(DifferenceFound)[0].text}"
+    is_halted = any(event.rule == "invariant" for event in world.written(BreakerTripped))
+    alerts = [
+        event.text for event in world.written(AlertRaised) if event.severity == "critical" and event.key != "book"
+    ]
+    if any(order.filled and order.placement.id.startswith(OUTSIDERS) for order in world.engine.orders.values()):
+        assert is_halted, "someone else's trade did not halt the book"
+    else:
+        assert not alerts, f"false halt: {alerts}"
+
+
+def _check_lives(world: World) -> None:
+    assert len({event.id for event in world.fills}) == len(world.fills), "an event id is used twice"
+    left = {order.id: order.quantity for order in world.orders if isinstance(order, OrderRequested)}
+    accepted = set()
+    for event in world.fills:
+        if not isinstance(event, OrderAnswer) or event.order.startswith("external/"):
+            continue
+        assert event.order in left, f"{event.id} comes after the end of its order"
+        if isinstance(event, OrderAccepted):
+            accepted.add(event.order)
+        elif isinstance(event, OrderFilled):
+            assert event.order in accepted, f"{event.id} comes before the acceptance"
+            left[event.order] -= event.quantity
+            assert left[event.order] == event.leaves_quantity, f"{event.id} overfills its order"
+        if ends_order(event):
+            del left[event.order]
+    assert left.keys() <= accepted, "an order was never answered"
+
+
+def _check_placements(world: World) -> None:
+    started = {event.id: event.order for event in world.written(PlacementStarted)}
+    requests = {order.id: order for order in world.orders if isinstance(order, OrderRequested)}
+    ours = [order for order in world.engine.orders.values() if not order.placement.id.startswith(OUTSIDERS)]
+    assert all(order.placement.id in started for order in ours), "an order was sent before it was recorded"
+    assert len({order.placement.id for order in ours}) == len(ours), "a placement was sent twice"
+    for name, count in Counter(started[order.placement.id] for order in ours).items():
+        assert count == 1 or requests[name].reduce_only, "an entry was placed twice"
+    owners = {str(order.number): started[order.placement.id] for order in ours}
+    traded = Counter((owners.get(t.venue_order, "external"), t.side, t.quantity, t.price) for t in world.engine.fills)
+    booked = Counter((e.order.partition("/")[0], e.side, e.quantity, e.price) for e in world.written(OrderFilled))
+    assert traded == booked, f"fills differ: lost {traded - booked}, invented {booked - traded}"
+
+
+def _check_accounts(world: World) -> None:
+    engine, portfolio = world.engine, world.desk.portfolio
+    for index, key in enumerate(world.markets):
+        assert portfolio.quantity(index) == owned(world, key), f"positions differ in {key}"
+    for event in world.written(PositionAdjusted):
+        assert event.reason == "fee" or _is_dust(world, event.key, -event.quantity), "more than dust was written off"
+    rates = {engine.markets[world.key].quote: Decimal(1), engine.fee_in: engine.fee_price}
+    gained = sum((engine.account.balances.get(c, ZERO) - world.opening.get(c, ZERO)) * rates[c] for c in rates)
+    gained -= sum(position.cost for position in engine.account.positions.values())
+    assert portfolio.state.cash - PLENTY == gained, f"cash differs: {portfolio.state.cash - PLENTY}, {gained}"

@@ -1,0 +1,197 @@
+"""One seeded session: the desk trades while the venue misbehaves and executors die, restart and come back as zombies.
+
+Trouble comes in storms with calm in between, so that the bounds on a missing stop are tested in both.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from functools import partial
+from random import Random
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from quorum.connectors.testvenue.direct import DirectVenue
+from quorum.connectors.testvenue.engine import Engine
+from quorum.connectors.testvenue.faults import FAULTS, Call, Fault, Faults
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import VenueError
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.placements import PlacementChanged
+from quorum.schemas.venue import OrderReport, Placement, Refusal
+from quorum.streams.executor.driver import Driver
+from tests.executor.invariants import check_agreement, is_protected, owned
+from tests.executor.world import ACCOUNT, KINDS, PLENTY, Clock, KilledError, World, market_of
+
+T = TypeVar("T")
+CALM_BOUND_S = 15
+"""Longest time without a stop while nothing fails; see docs/executor.md."""
+RECOVERY_BOUND_S = 5 + 5 + CALM_BOUND_S
+"""The same after the last failure: the time to send, these markets' `in_flight_s`, and the bound above."""
+TRADING_S = 150
+CENT = Decimal("0.01")
+
+
+class _Wire(Faults):
+    """Takes time, in which the market may move."""
+
+    meanwhile: Callable[[], None]
+
+    def run(self, call: Call, action: Callable[[], T]) -> T:
+        self.meanwhile()
+        return super().run(call, action)
+
+
+class _FreezingVenue(DirectVenue):
+    """Lets a process freeze between recording a request and sending it."""
+
+    may_freeze: Callable[[Callable[[], object]], None]
+
+    def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        self.may_freeze(partial(super().place, placements))
+        return super().place(placements)
+
+    def cancel(self, placement: Placement, venue_order: str) -> None:
+        self.may_freeze(partial(super().cancel, placement, venue_order))
+        super().cancel(placement, venue_order)
+
+
+class Session:
+    def __init__(self, seed: int) -> None:
+        random = self.random = Random(seed)
+        kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
+        markets = [market_of(kind, base) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
+        savings = Decimal(random.choice((0, 50)) if markets[0].kind == "spot" else 0)
+        balances = {"USDT": PLENTY / 100, "BNB": Decimal(100), "BTC": savings}
+        fee_in = random.choice(("quote", "received", "BNB"))
+        self.engine = Engine(markets, balances, self.clock, fee_in=fee_in, unique_ids="none")
+        for market in markets:
+            self.engine.set_price(market.instrument, Decimal(100), Decimal(100) + CENT)
+        self.wire = _Wire(self.engine, seed=seed)
+        venue = _FreezingVenue(self.engine, self.wire)
+        self.wire.meanwhile, venue.may_freeze = self._meanwhile, self._may_freeze
+        account = replace(ACCOUNT, other_holdings={markets[0].instrument: savings})
+        strategy = {"stop_atr": random.choice((0.3, 1, 3)), "target_atr": random.choice((0.5, 2))}
+        self.world = World(self.engine, venue, self.clock.advance, account, strategy=strategy)
+        self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
+        self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
+        self.is_stormy = False
+        self.zombies: list[tuple[Driver, Callable[[], object]]] = []
+        self.counts: Counter[str] = Counter()
+        self.troubled_at = 0
+        self.bare_since: dict[str, int] = {}
+        self.longest_s = {"calm": 0.0, "recovery": 0.0, "any": 0.0}
+
+    def run(self) -> None:
+        """Raise AssertionError if an invariant is broken."""
+        world, random = self.world, self.random
+        world.run(4)
+        for second in range(TRADING_S):
+            if second % 30 == 0:
+                self._set_weather(is_stormy=random.random() < 0.5)
+            if random.random() < 0.1:
+                self._trade()
+            self._pass_a_second()
+        self._set_weather(is_stormy=False)
+        self.is_thin = False
+        world.journal()
+        for _ in range(RECOVERY_BOUND_S + 2):
+            self._pass_a_second()
+        world.tell(KillSwitchPulled, "book", operator="ann")
+        world.run(10)
+        world.run(80, 10)
+        check_agreement(world)
+        if not self.has_outsiders:
+            assert not world.desk.orders.state.working, "an order never ended"
+            assert not self.engine.resting, "an order was left at the venue"
+            assert not any(owned(world, key) for key in world.markets), "the kill switch left a position"
+        lost = sum(event.status == "lost" for event in world.written(PlacementChanged))
+        self.counts.update(orders=len(self.engine.orders), fills=len(world.written(OrderFilled)), lost=lost)
+        self.counts.update(faults=self.wire.struck.total())
+
+    def _set_weather(self, *, is_stormy: bool) -> None:
+        outside: tuple[Fault, ...] = () if self.has_outsiders else ("liquidation", "manual_trade")
+        rates = {fault: self.random.choice((0, 0.02, 0.1)) for fault in FAULTS if fault not in outside}
+        self.is_stormy, self.wire.rates = is_stormy, rates if is_stormy else {}
+
+    def _strikes(self, what: str, rate: float) -> bool:
+        strikes = self.is_stormy and self.random.random() < rate
+        self.counts[what] += strikes
+        return strikes
+
+    def _trade(self) -> None:
+        random, key = self.random, self.random.choice(list(self.world.markets))
+        target = random.choice(("long", "long" if self.world.markets[key].kind == "spot" else "short", "flat"))
+        terms: dict[str, Any] = {"max_quantity": Decimal(random.randint(60, 3000)) / 1000}
+        if random.random() < 0.5:
+            terms["limit_price"] = round(float(self.engine.quotes[key].bid) + random.uniform(-0.3, 0.3), 2)
+        self.world.want(target, key, **({} if target == "flat" else terms))
+
+    def _move(self) -> None:
+        random = self.random
+        for key, quote in self.engine.quotes.items():
+            bid = quote.bid + CENT * random.randint(-15, 15) * (10 if random.random() < 0.03 else 1)
+            depth = Decimal(random.randint(1, 900)) / 1000 if self.is_thin else None
+            self.engine.set_price(key, bid, bid + CENT, depth)
+            if random.random() < 0.02 and self.is_stormy:
+                self.engine.pay_funding(key, Decimal(random.randint(-9, 9)) / 10_000)
+
+    def _meanwhile(self) -> None:
+        self.clock.advance(0.02)
+        self.counts["calls"] += 1
+        if self.random.random() < 0.1:
+            self._move()
+
+    def _may_freeze(self, send: Callable[[], object]) -> None:
+        if self.world.driver and self._strikes("zombies", 0.05):
+            self.zombies.append((self.world.driver, send))
+            raise KilledError
+
+    def _pass_a_second(self) -> None:
+        world, random, struck = self.world, self.random, self.wire.struck.total()
+        self._move()
+        if self._strikes("kills", 0.01):
+            world.driver = None
+        if world.driver is None:
+            self.troubled_at = self.clock.now
+            if not self.is_stormy or random.random() < 0.5:
+                world.restart()
+        elif self.zombies and random.random() < 0.2:
+            self._wake_zombie()
+        if self._strikes("resends", 0.02):
+            world.orders += world.orders[-5:]
+        world.execute()
+        if not self._strikes("lags", 0.5):
+            world.journal()
+        if self.wire.struck.total() > struck or world.driver is None:
+            self.troubled_at = self.clock.now
+        if not self.has_outsiders:
+            self._check_stops()
+        self.clock.advance(1)
+
+    def _wake_zombie(self) -> None:
+        (zombie, send), living = self.zombies.pop(0), self.world.driver
+        self.world.driver = None  # a zombie does not freeze again
+        with suppress(VenueError):
+            send()
+        with suppress(KilledError):
+            while zombie.work():
+                pass
+        self.world.driver = living
+
+    def _check_stops(self) -> None:
+        now = self.clock.now
+        for key in self.world.markets:
+            since = self.bare_since.pop(key, now)
+            if not is_protected(self.world, key):
+                self.bare_since[key] = since
+            is_calm = since - self.troubled_at > RECOVERY_BOUND_S * NS_PER_S
+            bare_s = (now - max(since, self.troubled_at)) / NS_PER_S
+            assert bare_s <= (CALM_BOUND_S if is_calm else RECOVERY_BOUND_S), f"{key} has had no stop for {bare_s} s"
+            for name, seconds in (("calm" if is_calm else "recovery", bare_s), ("any", (now - since) / NS_PER_S)):
+                self.longest_s[name] = max(self.longest_s[name], seconds)

@@ -1,0 +1,150 @@
+"""The real desk, the real driver and the test venue, joined by two lists for topics and a clock that tests move."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from typing import Any, TypeVar
+
+from quorum.agents.executor.messages import Request
+from quorum.agents.pipeline import Desk
+from quorum.connectors.testvenue.engine import Engine
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.account import Account
+from quorum.schemas.codec import decode, encode
+from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.market import BarClosed, TradeTicked
+from quorum.schemas.venue import Market
+from quorum.streams.executor.driver import Driver
+from tests.agents.builders import T0, make_book
+
+E = TypeVar("E", bound=Event)
+PLENTY = Decimal(10_000_000)
+ACCOUNT = Account(
+    max_order_notional=PLENTY, max_position_notional=PLENTY, max_orders_per_day=1000, max_daily_loss=PLENTY
+)
+KINDS: dict[str, dict[str, Any]] = {
+    "spot": {"kind": "spot"},
+    "spot with OCO": {"kind": "spot", "has_oco": True},
+    "perpetual": {"kind": "perpetual", "has_reduce_only": True},
+    "margin": {"kind": "margin", "min_notional": Decimal(0)},
+    "future with OCO": {"kind": "future", "has_oco": True, "multiplier": Decimal(5), "min_notional": Decimal(0)},
+}
+MAX_CALLS_AT_ONCE = 200
+
+
+def market_of(kind: str, base: str = "BTC", **changes: Any) -> Market:
+    rules = {"lot_size": Decimal("0.001"), "tick_size": Decimal("0.01"), "min_notional": Decimal(5), "in_flight_s": 5}
+    fields = rules | {"maker_bps": Decimal(2), "taker_bps": Decimal(10)} | KINDS[kind] | changes
+    return Market(instrument=f"{base}/USDT@x", base=base, quote="USDT", **fields)
+
+
+class Clock:
+    def __init__(self, now: int = T0) -> None:
+        self.now = now
+
+    def __call__(self) -> int:
+        return self.now
+
+    def advance(self, seconds: float) -> None:
+        self.now += int(seconds * NS_PER_S)
+
+
+class KilledError(Exception):
+    """The executor's process ends here."""
+
+
+class Topics:
+    """One executor's connection to the topics. Opening it fences the ones before."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+
+    def read(self) -> list[Event]:
+        return [*self.world.orders, *self.world.fills]
+
+    def append(self, events: Sequence[Event]) -> None:
+        world = self.world
+        for event in events:
+            if world.topics is not self or world.dies_before(event):
+                raise KilledError
+            world.fills.append(decode(encode(event)))
+            if world.dies_after(event):
+                raise KilledError
+
+
+class World:
+    def __init__(
+        self, engine: Engine, venue: Venue, advance: Callable[[float], object], account: Account = ACCOUNT, **book: Any
+    ) -> None:
+        self.engine, self.venue, self.advance, self.account = engine, venue, advance, account
+        self.markets = {market.instrument: market for market in venue.markets()}
+        self.key = next(iter(self.markets))
+        self.opening = dict(engine.account.balances)
+        self.orders: list[Request] = []
+        self.fills: list[Event] = []
+        self.decisions: list[Event] = []
+        self.dies_before: Callable[[Event], bool] = lambda _: False
+        self.dies_after: Callable[[Event], bool] = lambda _: False
+        self.driver: Driver | None = None
+        self._submitted = self._journaled = self._seq = 0
+        instruments = [
+            {"id": key, "lot_size": str(m.lot_size), "tick_size": str(m.tick_size), "multiplier": str(m.multiplier)}
+            for key, m in self.markets.items()
+        ]
+        risk = {"manual_trades": True} | book.pop("risk", {})
+        self.desk = Desk(make_book(instruments, models=0, cash=str(PLENTY), risk=risk, **book))
+        for minutes in range(4, 0, -1):
+            for key in self.markets:
+                price = float(engine.quotes[key].bid)
+                prices = {"open": price, "high": price * 1.005, "low": price * 0.995, "close": price}
+                self.tell(BarClosed, key, minutes * NS_PER_MIN, volume=1.0, interval_ns=NS_PER_MIN, **prices)
+        self.restart()
+
+    def tell(self, kind: type[Event], key: str, age_ns: int = 0, **fields: Any) -> None:
+        """Give the desk an input."""
+        self._seq += 1
+        at = self.engine.clock() - age_ns
+        self._decide(kind(id=f"input-{self._seq}", key=key, occurred_at=at, observed_at=at, **fields))
+
+    def want(self, target: str, key: str = "", **terms: Any) -> None:
+        """Have the desk go long, short or flat."""
+        key = key or self.key
+        self.tell(TradeTicked, key, price=float(self.engine.quotes[key].bid), size=1.0)
+        self.tell(TradeRequested, "book", operator="ann", instrument=key, target=target, **terms)
+
+    def _decide(self, event: Event) -> None:
+        decided = self.desk.apply(event)
+        self.decisions += decided
+        self.orders += [each for each in decided if isinstance(each, Request)]
+
+    def restart(self) -> None:
+        self.topics, self._submitted = Topics(self), len(self.orders)
+        self.driver = Driver("book", self.account, self.venue, self.topics, self.engine.clock)
+
+    def journal(self) -> None:
+        """Let the desk catch up with `fills`."""
+        for event in self.fills[self._journaled :]:
+            self._decide(event)
+        self._journaled = len(self.fills)
+
+    def execute(self) -> None:
+        """Let the executor, if it lives, do all that is due."""
+        if driver := self.driver:
+            for request in self.orders[self._submitted :]:
+                driver.submit(request)
+            self._submitted = len(self.orders)
+            try:
+                assert not all(driver.work() for _ in range(MAX_CALLS_AT_ONCE)), "the executor floods the venue"
+            except KilledError:
+                self.driver = None
+
+    def run(self, seconds: int, step_s: int = 1) -> None:
+        for _ in range(0, seconds, step_s):
+            self.execute()
+            self.journal()
+            self.advance(step_s)
+
+    def written(self, kind: type[E]) -> list[E]:
+        return [event for event in (*self.fills, *self.decisions) if isinstance(event, kind)]

@@ -1,0 +1,80 @@
+"""`quorum venue simulate`: a local exchange to test an executor or any other bot against."""
+
+from __future__ import annotations
+
+import re
+import time
+from contextlib import ExitStack
+from decimal import Decimal
+from typing import Annotated
+
+import typer
+from typer import Argument, Option
+
+from quorum.schemas.errors import VenueError
+
+STEP_S = 1.0
+
+
+def simulate(
+    exchange: Annotated[str, Argument(help="ccxt's id of the exchange to imitate, such as binanceusdm.")] = "binance",
+    port: Annotated[int, Option(min=0, max=65_535, help="Port on 127.0.0.1; 0 picks a free one.")] = 8700,
+    market: Annotated[
+        list[str] | None, Option(metavar="SYMBOL=PRICE", help="A market and its first price. Default: BTC at 50000.")
+    ] = None,
+    balance: Annotated[
+        list[str] | None, Option(metavar="CURRENCY=AMOUNT", help="Default: 10000 of each quote currency.")
+    ] = None,
+    fault: Annotated[
+        list[str] | None, Option(metavar="NAME=RATE", help="A fault and its probability per private request.")
+    ] = None,
+    fee_bps: Annotated[float, Option(min=0, max=1000, help="Fee for makers and takers.")] = 10.0,
+    fee_in: Annotated[str, Option(help="quote, received (a spot buy pays in the coin), or a third currency.")] = "quote",
+    volatility_pct: Annotated[float, Option(min=0, max=1000, help="Per day. At 0, only you move the price.")] = 3.0,
+    seed: Annotated[int, Option(help="Seed of the prices and the faults.")] = 0,
+) -> None:
+    """Run a local exchange with play money that ccxt can trade on, until you press Ctrl-C.
+
+    It matches orders, keeps balances, checks signatures and fails on request. --market, --balance and --fault may be
+    repeated. docs/test-venue.md lists the faults and shows how to connect a bot.
+
+    Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
+    """
+    from quorum.connectors.testvenue.server import serve
+    from quorum.connectors.testvenue.simulation import Simulation
+
+    if not fee_bps + volatility_pct >= 0:
+        raise VenueError("--fee-bps and --volatility-pct must be numbers")
+    simulation = Simulation(
+        exchange,
+        _pairs("--market", market),
+        _pairs("--balance", balance),
+        {name: float(rate) for name, rate in _pairs("--fault", fault).items()},
+        fee_bps=Decimal(str(fee_bps)),
+        fee_in=fee_in,
+        volatility_pct=volatility_pct,
+        seed=seed,
+    )
+    with ExitStack() as stack:
+        try:
+            url = stack.enter_context(serve(simulation.answer, port))
+        except OSError as error:
+            raise VenueError(f"cannot listen on port {port}: {error.strerror}; choose another --port") from None
+        typer.echo(f"Simulating {exchange} at {url}")
+        typer.echo(f"API key {simulation.dialect.key}, secret {simulation.dialect.secret}")
+        for symbol, rules in simulation.markets.items():
+            typer.echo(f"{symbol}: lot size {rules.lot_size:f}, tick size {rules.tick_size:f}")
+        typer.echo(f"Orders, trades and balances: {url}/control/ledger")
+        while True:
+            time.sleep(STEP_S)
+            simulation.step(STEP_S)
+
+
+def _pairs(option: str, texts: list[str] | None) -> dict[str, Decimal]:
+    pairs = {}
+    for text in texts or ():
+        found = re.fullmatch(r"([^=]+)=(\d{1,12}(?:\.\d{1,8})?)", text)
+        if found is None:
+            raise VenueError(f"{option} {text}: write a name, = and a number with at most 8 decimals")
+        pairs[found[1]] = Decimal(found[2])
+    return pairs

@@ -1,0 +1,123 @@
+"""`quorum venue simulate`, its control endpoints, and the examples on its page."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import subprocess
+import sys
+from decimal import Decimal
+from typing import Any
+
+import ccxt
+import msgspec
+import pytest
+import yaml
+
+from quorum.cli.venue.simulate import simulate
+from quorum.connectors.feeds.exchange import Exchange
+from quorum.connectors.feeds.settings import ExchangeFeed
+from quorum.connectors.testvenue.faults import FAULTS
+from quorum.connectors.testvenue.server import Request, serve
+from quorum.connectors.testvenue.simulation import DIALECTS, Simulation
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.errors import VenueError
+from quorum.schemas.events.market import MARKET_EVENTS
+from tests.architecture.tree import ROOT
+from tests.connectors.venues.rig import Clock
+from tests.contracts.feeds import Listener
+
+PAGE = (ROOT / "docs/test-venue.md").read_text("utf-8")
+
+
+def example(language: str, url: str) -> str:
+    return PAGE.split(f"```{language}\n")[1].split("```")[0].replace("http://127.0.0.1:8700", url)
+
+
+def simulation_of(exchange: str, clock: Clock, seed: int = 0) -> Simulation:
+    return Simulation(exchange, {}, {}, {}, fee_bps=Decimal(0), fee_in="quote", volatility_pct=3, seed=seed, clock=clock)
+
+
+def control(simulation: Simulation, path: str, **body: Any) -> Any:
+    response = simulation.answer(Request("POST" if body else "GET", f"/control/{path}", "", {}, json.dumps(body)))
+    assert response is not None
+    return msgspec.to_builtins(response.body)
+
+
+def test_the_documented_bot_buys_twice(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Clock()
+    monkeypatch.setattr(ccxt.binance, "nonce", lambda _: clock() // 1_000_000)
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with serve(simulation_of("binance", clock).answer) as url:
+        exec(example("python", url), {})
+    assert capsys.readouterr().out == "0.02\n"
+    assert [name for name in (*FAULTS, *DIALECTS) if f"`{name}`" not in PAGE] == []
+
+
+def test_the_command_serves_the_markets_that_it_is_given() -> None:
+    arguments = "-m quorum.cli venue simulate --port 0 --market ETH/USDT=3000 --volatility-pct 0".split()
+    with subprocess.Popen([sys.executable, *arguments], stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:
+        try:
+            assert process.stdout
+            url, exchange = process.stdout.readline().split()[-1], ccxt.binance()
+            exchange.urls["api"] = {name: re.sub("https://[^/]+", url, old) for name, old in exchange.urls["api"].items()}
+            assert exchange.fetch_ticker("ETH/USDT")["last"] == exchange.fetch_trades("ETH/USDT")[0]["price"] == 3000
+        finally:
+            process.kill()
+
+
+def test_the_documented_feed_gets_trades_quotes_and_bars() -> None:
+    clock = Clock()
+    simulation = simulation_of("binance", clock)
+
+    def answer(request: Request) -> Any:
+        if request.path.endswith("klines"):
+            clock.now += NS_PER_MIN
+            simulation.step(60)
+        return simulation.answer(request)
+
+    async def listen(url: str) -> None:
+        settings = msgspec.convert(yaml.safe_load(example("yaml", url)) | {"poll_s": 0.05}, ExchangeFeed)
+        listener = Listener(Exchange("local", settings))
+        listener.sink._now = clock
+        async with listener.running() as task:
+            await listener.until(lambda: set(map(type, listener.events)) >= set(MARKET_EVENTS), task, "every kind")
+        assert listener.refused == []
+
+    with serve(answer) as url:
+        asyncio.run(listen(url))
+
+
+def test_prices_follow_from_the_seed() -> None:
+    first, same, other = (simulation_of("binance", Clock(), seed) for seed in (1, 1, 2))
+    for simulation in (first, same, other):
+        simulation.step(1)
+    assert first.engine.quotes == same.engine.quotes != other.engine.quotes
+
+
+def test_control_sets_prices_pays_funding_and_explains_mistakes() -> None:
+    simulation, symbol = simulation_of("binanceusdm", Clock()), "BTC/USDT:USDT"
+    simulation.engine.trade_manually(f"{symbol}@binanceusdm", "buy", Decimal(1))
+    control(simulation, "price", symbol=symbol, price=60_000)
+    control(simulation, "funding", symbol=symbol, rate=0.001)
+    assert [Decimal(entry["amount"]) for entry in control(simulation, "ledger")["entries"]] == [10_000, -60]
+    assert "between" in control(simulation, "price", symbol=symbol, price="NaN")["error"]
+    assert "not listed" in control(simulation, "price", symbol="X", price=1)["error"]
+    assert "$.fault" in control(simulation, "fault", fault="fire")["error"]
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"exchange": "mtgox"}, "choose one of binance"),
+        ({"market": ["BTCUSDT=1"]}, "like BTC/USDT"),
+        ({"market": ["BTC/USDT=0"]}, "price must be between"),
+        ({"balance": ["USDT"]}, "--balance USDT"),
+        ({"fault": ["fire=1"]}, "lost_before"),
+        ({"fee_in": "BNB"}, "with a balance"),
+    ],
+)
+def test_bad_options_are_explained(options: dict[str, Any], words: str) -> None:
+    with pytest.raises(VenueError, match=words):
+        simulate(**options)

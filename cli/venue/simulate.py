@@ -29,7 +29,9 @@ def simulate(
         list[str] | None, Option(metavar="NAME=RATE", help="A fault and its probability per private request.")
     ] = None,
     fee_bps: Annotated[float, Option(min=0, max=1000, help="Fee for makers and takers.")] = 10.0,
-    fee_in: Annotated[str, Option(help="quote, received (a spot buy pays in the coin), or a third currency.")] = "quote",
+    fee_in: Annotated[
+        str, Option(help="quote, received (a spot buy pays in the coin), or a third currency.")
+    ] = "quote",
     volatility_pct: Annotated[float, Option(min=0, max=1000, help="Per day. At 0, only you move the price.")] = 3.0,
     seed: Annotated[int, Option(help="Seed of the prices and the faults.")] = 0,
 ) -> None:

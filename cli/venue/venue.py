@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import typer
 
+from quorum.cli.venue.simulate import simulate
+
 commands = typer.Typer(
     help="Check an account at a venue, or simulate a venue.", no_args_is_help=True, rich_markup_mode=None
 )
@@ -11,4 +13,5 @@ commands = typer.Typer(
 
 def register(app: typer.Typer) -> None:
     """Add the commands."""
+    commands.command()(simulate)
     app.add_typer(commands, name="venue")

@@ -1,7 +1,7 @@
 """A ccxt exchange made safe for orders: exact numbers, no retries or redirects, and a record of what was sent.
 
-ccxt's error classes do not say whether an order was placed: it raises ExchangeError both for a refusal and for a TLS
-error halfway through the response. `Client.refusal` therefore also looks at what went over the wire.
+ccxt's error classes do not say whether an order was placed: it raises ExchangeError both for a refusal and for a
+response that it cannot decompress. `Client.refusal` therefore also looks at what went over the wire.
 """
 
 from __future__ import annotations
@@ -68,6 +68,16 @@ class Client:
         self._statuses: list[int | None] = []
         """Of the request that carried the order and of any after it. None: no readable response."""
         self._paid_until = self._barred_until = 0
+        self._is_urgent = False
+
+    @contextmanager
+    def urgently(self) -> Iterator[None]:
+        """Within the block, do not wait for the rate limit."""
+        self._is_urgent = True
+        try:
+            yield
+        finally:
+            self._is_urgent = False
 
     @contextmanager
     def placing(self, placements: Sequence[Placement]) -> Iterator[None]:
@@ -115,11 +125,11 @@ class Client:
         return isinstance(error, (ccxt.ExchangeError, *_BUSY))
 
     def _throttle(self, cost: float | None = None) -> None:
-        """Keep to ccxt's rate on average. An order never waits; the requests after it wait longer."""
+        """Keep to ccxt's rate on average. Orders and cancels never wait; the requests after them wait longer."""
         now = self._clock()
         wait_s = (self._paid_until - now) / NS_PER_S - self._burst_s
         self._paid_until = max(now, self._paid_until) + int(self.exchange.rateLimit * float(cost or 1) * NS_PER_MS)
-        if wait_s > 0 and not self._placing:
+        if wait_s > 0 and not (self._placing or self._is_urgent):
             time.sleep(min(wait_s, TIMEOUT_MS / 1000))
 
     def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests

@@ -103,7 +103,7 @@ class CcxtVenue:
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         try:
-            with self._connected():
+            with self._client.urgently(), self._connected():
                 problem = self._problem(placements)
         except VenueError as error:
             return Refusal(kind="busy", reason=str(error))
@@ -120,7 +120,7 @@ class CcxtVenue:
         return replace(refusal, kind=next(kinds, refusal.kind))
 
     def cancel(self, placement: Placement, venue_order: str) -> None:
-        with self._connected(), suppress(ccxt.OrderNotFound):
+        with self._client.urgently(), self._connected(), suppress(ccxt.OrderNotFound):
             self._cancel(placement, venue_order)
 
     def find(self, placement: Placement) -> OrderReport | None:

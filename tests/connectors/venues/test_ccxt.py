@@ -63,7 +63,7 @@ def test_unclear_answers_are_never_refusals(rig: Rig) -> None:
         with pytest.raises(VenueError):
             rig.venue.place([rig.order()])
         assert rig.dialect.answer.call_count == 1
-    adapter(rig)._client._transmit = Mock(side_effect=requests.exceptions.SSLError)
+    adapter(rig)._client._transmit = Mock(side_effect=requests.exceptions.ContentDecodingError)
     with pytest.raises(VenueError, match="ExchangeError"):
         rig.venue.place([rig.order()])
 

@@ -36,7 +36,9 @@ def example(language: str, url: str) -> str:
 
 
 def simulation_of(exchange: str, clock: Clock, seed: int = 0) -> Simulation:
-    return Simulation(exchange, {}, {}, {}, fee_bps=Decimal(0), fee_in="quote", volatility_pct=3, seed=seed, clock=clock)
+    return Simulation(
+        exchange, {}, {}, {}, fee_bps=Decimal(0), fee_in="quote", volatility_pct=3, seed=seed, clock=clock
+    )
 
 
 def control(simulation: Simulation, path: str, **body: Any) -> Any:
@@ -61,7 +63,9 @@ def test_the_command_serves_the_markets_that_it_is_given() -> None:
         try:
             assert process.stdout
             url, exchange = process.stdout.readline().split()[-1], ccxt.binance()
-            exchange.urls["api"] = {name: re.sub("https://[^/]+", url, old) for name, old in exchange.urls["api"].items()}
+            exchange.urls["api"] = {
+                name: re.sub("https://[^/]+", url, old) for name, old in exchange.urls["api"].items()
+            }
             assert exchange.fetch_ticker("ETH/USDT")["last"] == exchange.fetch_trades("ETH/USDT")[0]["price"] == 3000
         finally:
             process.kill()

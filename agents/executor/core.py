@@ -23,7 +23,7 @@ from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 from quorum.schemas.events.placements import PlacementStarted
-from quorum.schemas.venue import Market, Refusal
+from quorum.schemas.venue import Market, Quote, Refusal
 
 PAUSES_S = (0.25, 0.5, 1, 2, 4, 8, 15)
 """Time without any call after 1, 2, 3, … failures in a row. The call that failed waits twice as long, so that one
@@ -170,6 +170,8 @@ def _cancel(state: State, placed: Placed) -> m.Cancel:
 
 def _on_answer(state: State, answer: m.Answer) -> None:
     command, result = answer.command, answer.result
+    if isinstance(result, Quote) and min(result.bid, result.ask) <= 0:  # an empty order book is no price
+        result = m.Failure()
     _pace(state, command, result)
     if isinstance(command, m.Cancel):  # repeated until a lookup shows the end, whatever the venue has answered
         placed = state.lines[command.placement.instrument].live[command.placement.id]
@@ -192,10 +194,10 @@ def _learn(state: State, answer: m.Answer) -> None:
             reports.on_found(state, placement, result)
         case m.ReadOrders():
             reports.on_open_orders(state, result)
-        case m.ReadTrades(instrument, since):
-            trades.on_trades(state, state.lines[instrument], since, result)
-        case m.ReadFunding(instrument, since):
-            trades.on_funding(state, state.lines[instrument], since, result)
+        case m.ReadTrades(instrument):
+            trades.on_trades(state, state.lines[instrument], result)
+        case m.ReadFunding(instrument):
+            trades.on_funding(state, state.lines[instrument], result)
         case m.ReadHoldings():
             reconcile.on_holdings(state, result)
         case m.ReadQuote(instrument):

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.executor.ledger import accept, end, write
+from quorum.agents.executor.ledger import accept, end, report, write
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Line, Order, Placed, State, total
+from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Difference, Line, Order, Placed, State, total
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick
 from quorum.agents.rules.order import PROTECTIVE, SIGN
@@ -64,8 +64,10 @@ def settle(state: State, line: Line) -> None:
     """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
     for cover in covers(line):
         _watch(state, line, cover)
-        if cover.order.is_triggered and not any(p.order.lot == cover.order.lot for p in line.live.values()):
-            _write_off(state, line, cover.order, cover.quantity)
+        order, quantity, _ = cover
+        if order.is_triggered and _is_dust(line, quantity) and not _may_trade(line, order.lot):
+            _write_off(state, line, order, quantity)
+            break  # the other covers are out of date
     for order in list(line.orders.values()):
         if order.role in PROTECTIVE:
             accept(state, order)
@@ -78,7 +80,11 @@ def _watch(state: State, line: Line, cover: Cover) -> None:
     if order.is_triggered:
         return
     price = line.price(order.request.side, state.now)
-    is_due = order.role == "stop" and order.failures >= MAX_FAILURES  # no position is kept without a stop
+    is_due = order.role == "stop" and order.failures >= MAX_FAILURES
+    if is_due:
+        text = f"the stop could not be placed ({order.last_reason}), so the position is being closed"
+        advice = "Check that the account may place stop orders, and that the position is closed."
+        report(state, Difference("stop", line.market.instrument, text, advice))
     if price is not None and has_passed(order, cover.trigger, price):
         if not order.passed_at:
             order.passed_at = line.quoted_at
@@ -98,26 +104,35 @@ def _settle_exit(state: State, line: Line, order: Order) -> None:
     elif order.failures >= MAX_FAILURES:
         end(state, order, OrderRejected, order.last_reason)
     elif line.is_steady and not _awaits_entry(line, order) and not _tradable(line, min(held, order.left)):
-        if not line.live:
+        if _is_dust(line, held):
+            if any(placed.order.role != "entry" for placed in line.live.values()):
+                return
             _write_off(state, line, order, held)
-        elif held and not _tradable(line, held) and any(p.order.role != "entry" for p in line.live.values()):
-            return  # the stops go first
         end(state, order, OrderCanceled, "the rest is too small to trade" if held else "nothing is left to close")
+
+
+def _may_trade(line: Line, lot: str) -> bool:
+    return any(placed.order.lot == lot or placed.order.role == "exit" for placed in line.live.values())
+
+
+def _is_dust(line: Line, quantity: Decimal) -> bool:
+    return bool(quantity) and line.market.kind == "spot" and line.is_steady and not _tradable(line, quantity)
 
 
 def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> None:
     """Write off coins that should be sold and are below the venue's minimum."""
-    if quantity and line.market.kind == "spot" and line.is_steady and not _tradable(line, quantity):
-        name = derived_id(f"{order.request.id}/{plain(line.dust)}", "dust", 0)
-        change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
-        write(state, PositionAdjusted, name, line.market.instrument, 0, **change)
+    name = derived_id(f"{order.request.id}/{plain(line.dust)}", "dust", 0)
+    change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
+    write(state, PositionAdjusted, name, line.market.instrument, 0, **change)
 
 
 def _tradable(line: Line, quantity: Decimal, price: Decimal | None = None) -> Decimal:
     """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
     market = line.market
     quantity = floor_to_step(quantity, market.lot_size)
-    is_cheap = market.kind == "spot" and quantity * (price or line.last_price) < market.min_notional
+    if price is None:  # one absurd quote must not turn a position into dust
+        price = max(line.last_price, line.cost / line.position / 2 if line.position else ZERO)
+    is_cheap = market.kind == "spot" and quantity * price < market.min_notional
     return ZERO if is_cheap or quantity < market.min_quantity else quantity
 
 

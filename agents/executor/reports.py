@@ -28,7 +28,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
     line = state.lines[placement.instrument]
     placed = line.live.get(placement.id) or line.past[placement.id]
     placed.found_at, placed.found_turn = state.asked_at, state.turn
-    deadline = placement.send_by + line.market.in_flight_s * NS_PER_S
+    deadline = _deadline(line, placement)
     if listed is not None:
         _see(state, line, placed, listed)
     elif state.asked_at <= deadline:
@@ -56,6 +56,11 @@ def on_open_orders(state: State, listing: Sequence[OrderReport]) -> None:
             text = f"the open order {listed.venue_order} ({listed.side} {listed.quantity}) is not the book's"
             advice = "Cancel it at the venue, and stop any other program that trades on this account."
             state.foreign_orders.append(Difference("order", listed.instrument, text, advice))
+
+
+def _deadline(line: Line, placement: Placement) -> int:
+    """Return when a placement is visible at the latest, even if a frozen executor sent it at the last moment."""
+    return placement.send_by + line.market.in_flight_s * NS_PER_S
 
 
 def _see(state: State, line: Line, placed: Placed, listed: OrderReport) -> None:

@@ -18,8 +18,9 @@ IDENTIFY_NS = 5 * NS_PER_S
 """Time that a venue gets to link a trade to the stop that caused it."""
 
 
-def on_trades(state: State, line: Line, since: int, trades: Sequence[TradeReport]) -> None:
+def on_trades(state: State, line: Line, trades: Sequence[TradeReport]) -> None:
     """Book the new trades whose orders are known, and keep the others until theirs are."""
+    since = line.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
     for trade in trades:
         name = _event_id(state, line, "fill", trade.id)
         if name in line.booked:
@@ -37,8 +38,9 @@ def on_trades(state: State, line: Line, since: int, trades: Sequence[TradeReport
         signal(state, placed, "trades_read")
 
 
-def on_funding(state: State, line: Line, since: int, payments: Sequence[FundingReport]) -> None:
+def on_funding(state: State, line: Line, payments: Sequence[FundingReport]) -> None:
     """Book the new funding payments."""
+    since = line.funding_until - OVERLAP_NS
     for payment in sorted(payments, key=lambda each: each.at):
         name = _event_id(state, line, "funding", payment.id)
         if name not in line.booked and payment.at >= since and payment.at > line.opened_at:

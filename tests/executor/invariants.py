@@ -29,15 +29,13 @@ def owned(world: World, key: str) -> Decimal:
 
 
 def is_protected(world: World, key: str) -> bool:
-    """Return whether stops, or orders that are already closing, cover all of a position that an order could close."""
+    """Return whether stops cover all of a position but dust, or a market order is already closing it."""
     held, market = owned(world, key), world.engine.markets[key]
-    closing = sum(
-        order.left
-        for order in world.engine.resting.values()
-        if (order.placement.instrument, order.placement.side) == (key, "sell" if held > 0 else "buy")
-        and (order.placement.order_type in ("stop", "market") or order.triggered)
-    )
-    bare = abs(held) - closing
+    side = "sell" if held > 0 else "buy"
+    closing = [o for o in world.engine.resting.values() if (o.placement.instrument, o.placement.side) == (key, side)]
+    if any(order.placement.order_type == "market" or order.triggered for order in closing):
+        return True
+    bare = abs(held) - sum(order.left for order in closing if order.placement.order_type == "stop")
     return bare < market.lot_size or (market.kind == "spot" and _is_dust(world, key, bare))
 
 
@@ -51,7 +49,10 @@ def check_agreement(world: World) -> None:
     _check_lives(world)
     _check_placements(world)
     _check_accounts(world)
-    assert not world.written(DifferenceFound), f"false halt: {world.written(DifferenceFound)[0].text}"
+    differences = world.written(DifferenceFound)
+    for found in differences:
+        assert found.about == "stop", f"false halt: {found.text}"
+        assert _most_failed_stops(world) >= 3, f"false halt: {found.text}"
     is_halted = any(event.rule == "invariant" for event in world.written(BreakerTripped))
     alerts = [
         event.text for event in world.written(AlertRaised) if event.severity == "critical" and event.key != "book"
@@ -59,7 +60,14 @@ def check_agreement(world: World) -> None:
     if any(order.filled and order.placement.id.startswith(OUTSIDERS) for order in world.engine.orders.values()):
         assert is_halted, "someone else's trade did not halt the book"
     else:
-        assert not alerts, f"false halt: {alerts}"
+        assert len(alerts) == len(differences), f"false halt: {alerts}"
+
+
+def _most_failed_stops(world: World) -> int:
+    """Return the largest number of placements for one stop that never rested or that the venue ended."""
+    kept = {order.placement.id for order in world.engine.orders.values() if not order.reason}
+    failed = Counter(e.order for e in world.written(PlacementStarted) if e.order_type == "stop" and e.id not in kept)
+    return max(failed.values(), default=0)
 
 
 def _check_lives(world: World) -> None:

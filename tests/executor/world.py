@@ -61,13 +61,17 @@ class Topics:
     def __init__(self, world: World) -> None:
         self.world = world
 
+    @property
+    def is_fenced(self) -> bool:
+        return self.world.topics is not self
+
     def read(self) -> list[Event]:
         return [*self.world.orders, *self.world.fills]
 
     def append(self, events: Sequence[Event]) -> None:
         world = self.world
         for event in events:
-            if world.topics is not self or world.dies_before(event):
+            if self.is_fenced or world.dies_before(event):
                 raise KilledError
             world.fills.append(decode(encode(event)))
             if world.dies_after(event):

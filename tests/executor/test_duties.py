@@ -1,0 +1,332 @@
+"""Duties, limits and reconciliation, one case at a time. Orders are written by hand, as a faulty desk might."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.executor import ledger
+from quorum.connectors.testvenue.direct import DirectVenue
+from quorum.connectors.testvenue.engine import Engine
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderFilled, OrderRequested
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.venue import OrderReport, Placement, Refusal
+from quorum.streams.executor.driver import compare
+from tests.agents.builders import BTC, ETH
+from tests.executor.world import ACCOUNT, KINDS, Clock, World, market_of
+
+D = Decimal
+every_kind = pytest.mark.parametrize("kind", KINDS)
+
+
+class Case(World):
+    def __init__(self, kind: str = "spot", coins: int = 0, **limits: Any) -> None:
+        clock = Clock()
+        engine = Engine([market_of(kind)], {"USDT": D(10_000), "BTC": D(coins)}, clock)
+        engine.set_price(BTC, D(100))
+        venue = DirectVenue(engine)
+        self.faults = venue.faults
+        super().__init__(engine, venue, clock.advance, replace(ACCOUNT, **limits))
+        self.run(1)
+
+    def envelope(self, name: str) -> dict[str, Any]:
+        now = self.engine.clock()
+        return {"id": name, "key": BTC, "occurred_at": now, "observed_at": now, "seq": len(self.orders) + 1}
+
+    def order(self, name: str = "entry", **fields: Any) -> None:
+        usual = {"instrument": BTC, "side": "buy", "quantity": D(2), "role": "entry", "approval": "a"}
+        usual["order_type"] = "limit" if "limit_price" in fields else "market"
+        self.orders.append(OrderRequested(**self.envelope(name) | usual | fields))
+        self.run(1)
+
+    def exit(self, name: str = "exit", **fields: Any) -> None:
+        self.order(name, **{"side": "sell", "role": "exit", "reduce_only": True} | fields)
+
+    def stop(self, name: str = "stop", at: int = 90, protects: str = "entry") -> None:
+        self.exit(name, role="stop", order_type="stop", trigger_price=D(at), protects=protects)
+
+    def long(self) -> Case:
+        self.stop()
+        self.order()
+        return self
+
+    def move(self, price: int, depth: str = "") -> None:
+        self.engine.set_price(BTC, D(price), depth=D(depth) if depth else None)
+        self.run(12)
+
+    def refuse(self, order_type: str) -> None:
+        place = self.venue.place
+
+        def picky(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+            return Refusal(kind="invalid", reason="no") if placements[0].order_type == order_type else place(placements)
+
+        vars(self.venue)["place"] = picky
+
+    def last(self, name: str = "entry") -> str:
+        event = [e for e in self.fills if isinstance(e, OrderAnswer) and e.order == name][-1]
+        return f"{type(event).__name__} {getattr(event, 'reason', '')}".strip()
+
+    def stops(self) -> list[tuple[Any, Any]]:
+        return [(o.left, o.placement.trigger_price) for o in self.engine.open_orders() if o.placement.side == "sell"]
+
+    def held(self) -> Decimal:
+        return self.engine.position(BTC)
+
+    def differences(self) -> list[str]:
+        return [event.about for event in self.written(DifferenceFound)]
+
+
+@every_kind
+def test_a_stop_grows_with_its_entry_at_its_distance_from_the_first_fill(kind: str) -> None:
+    case = Case(kind)
+    case.exit("stop", role="stop", order_type="stop", trigger_distance=D(7), protects="entry")
+    case.move(100, "0.4")
+    case.order()
+    assert case.stops() == [(D("0.4"), 93)]
+    for price in (101, 102, 103):
+        case.move(price, "0.4")
+    assert case.stops() == [(D("0.4"), 93), (D("0.4"), 93), (D("0.8"), 93)]
+
+
+@every_kind
+def test_a_target_cancels_the_rest_of_its_entry(kind: str) -> None:
+    case = Case(kind)
+    case.stop()
+    case.exit("target", role="target", order_type="take_profit", trigger_price=D(110), protects="entry")
+    case.order(limit_price=D(99))
+    case.move(99, "1")
+    assert len(case.stops()) == (2 if "OCO" in kind else 1)
+    case.move(110)
+    assert (case.held(), case.engine.resting, case.last()) == (0, {}, "OrderCanceled its target has triggered")
+
+
+@every_kind
+def test_each_entry_keeps_its_own_stop_and_the_desk_can_replace_one(kind: str) -> None:
+    case = Case(kind).long()
+    case.stop("near", 95, "second")
+    case.order("second")
+    case.stop("raised", 92)
+    case.orders.append(CancelRequested(**case.envelope("cancel"), instrument=BTC, order="stop", reason="moved"))
+    case.move(94)
+    assert (case.held(), case.stops(), case.last("stop")) == (2, [(2, 92)], "OrderCanceled moved")
+
+
+@every_kind
+def test_an_exit_never_reverses_and_the_stop_covers_what_it_leaves(kind: str) -> None:
+    case = Case(kind).long()
+    case.exit("half", quantity=D(1))
+    assert (case.stops(), case.last("stop")) == ([(1, 90)], "OrderAccepted")
+    case.exit(quantity=D(5))
+    assert (case.held(), case.stops()) == (0, [])
+
+
+def test_an_exit_notices_a_manual_close_where_the_venue_has_no_reduce_only() -> None:
+    case = Case("margin").long()
+    case.engine.trade_manually(BTC, "sell", D(2))
+    case.exit()
+    case.run(8)
+    assert (case.held(), case.stops()) == (0, [])
+
+
+@every_kind
+def test_a_position_whose_stop_is_refused_is_closed(kind: str) -> None:
+    case = Case(kind)
+    case.refuse("stop")
+    case.long().run(5)
+    assert (case.held(), case.last("stop"), case.differences()) == (0, "OrderFilled", ["stop"])
+
+
+def test_the_stop_returns_after_a_refused_exit() -> None:
+    case = Case().long()
+    case.refuse("market")
+    case.exit()
+    assert case.stops() == [(2, 90)]
+    case.run(5)
+    assert (case.stops(), case.last("exit")) == ([(2, 90)], "OrderRejected no")
+
+
+def test_a_stop_that_the_venue_leaves_resting_beyond_its_trigger_is_replaced_by_a_market_order() -> None:
+    case = Case().long()
+    case.engine.quotes[BTC] = replace(case.engine.quotes[BTC], bid=D(80))
+    case.run(22)
+    assert (case.held(), case.stops()) == (0, [])
+
+
+def test_an_empty_order_book_triggers_nothing() -> None:
+    case = Case().long()
+    case.engine.quotes[BTC] = replace(case.engine.quotes[BTC], bid=D(0))
+    case.run(60)
+    assert (case.held(), case.stops()) == (2, [(2, 90)])
+
+
+@pytest.mark.parametrize(
+    ("fields", "answer"),
+    [
+        ({"instrument": ETH}, "does not list this instrument"),
+        ({"side": "sell"}, "cannot sell short"),
+        ({"quantity": D("0.01")}, "the venue's minimum"),
+        ({"quantity": D(500)}, "the balance is too low"),
+        ({"limit_price": D("99.001")}, "tick size"),
+        ({"limit_price": D(101), "post_only": True}, "would take"),
+        ({"place_by": 1}, "OrderExpired"),
+    ],
+)
+def test_an_entry_that_cannot_be_placed_is_answered(fields: dict[str, Any], answer: str) -> None:
+    case = Case()
+    case.order(**fields)
+    assert answer in case.last()
+    assert not case.engine.orders
+
+
+def test_an_entry_is_canceled_beyond_its_stop_cut_to_its_notional_and_expired_on_time() -> None:
+    case = Case()
+    case.stop(at=100)
+    case.order()
+    case.order("large", max_notional=D(150))
+    case.order("resting", limit_price=D(95), expires_at=case.engine.clock() + 3 * NS_PER_S)
+    case.run(3)
+    assert case.last() == "OrderCanceled the market has passed its stop"
+    assert (case.held(), case.last("large")) == (D("1.497"), "OrderCanceled the rest would exceed max_notional")
+    assert (case.engine.resting, case.last("resting")) == ({}, "OrderExpired")
+
+
+@pytest.mark.parametrize(
+    ("limit", "value"),
+    [("max_order_notional", 250), ("max_position_notional", 350), ("max_orders_per_day", 1), ("max_daily_loss", 9)],
+)
+def test_limits_survive_a_restart_and_let_exits_pass(limit: str, value: Any) -> None:
+    case = Case(**{limit: value}).long()
+    case.move(95)
+    case.exit("half", quantity=D(1))
+    case.restart()
+    case.order("second", quantity=D(3))
+    assert limit in case.last("second")
+    case.exit()
+    assert not case.held()
+    case.advance(86_400)
+    case.order("tomorrow")
+    assert case.held() == 2
+
+
+def test_an_order_declared_lost_is_booked_and_protected_if_it_fills() -> None:
+    case = Case()
+    case.faults.inject("delayed", "place", seconds=40)
+    case.want("long", max_quantity=D(2), stop_price=90.0)
+    case.run(30)
+    assert not case.desk.orders.state.working
+    case.run(60)
+    assert (case.desk.portfolio.quantity(0), case.stops()) == (2, [(2, 90)])
+
+
+def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
+    case = Case(coins=1)
+    case.order()
+    case.run(10)
+    assert case.last() == "OrderRejected book and venue differ: the book holds 0, the venue 1"
+    assert case.desk.breakers.halts(0) == "invariant"
+    case.engine.trade_manually(BTC, "sell", D(1))
+    case.run(61)
+    case.order("second")
+    assert [fill.order for fill in case.written(OrderFilled)] == ["second"]
+
+
+def test_an_unknown_order_blocks_entries_but_neither_stops_nor_exits() -> None:
+    case = Case().long()
+    case.engine.cancel(case.engine.orders[2])
+    case.engine.submit([replace(case.engine.orders[1].placement, id="theirs", order_type="limit", limit_price=D(50))])
+    case.restart()
+    case.order("second")
+    case.run(11)
+    assert (case.differences(), case.held(), case.stops()) == (["order"], 2, [(2, 90)])
+    case.exit()
+    assert not case.held()
+
+
+def test_stop_and_exit_shrink_to_the_coins_that_are_left() -> None:
+    case = Case().long()
+    case.engine.account.balances["BTC"] -= 1
+    case.run(200)
+    assert (case.differences(), case.stops()) == (["position"], [(1, 90)])
+    case.exit()
+    assert not case.held()
+
+
+@pytest.mark.parametrize(("lasts_s", "reported"), [(5, []), (300, ["balance"])])
+def test_a_difference_is_reported_once_and_only_if_it_lasts(lasts_s: int, reported: list[str]) -> None:
+    case = Case("perpetual").long()
+    case.engine.account.balances["USDT"] -= 50
+    case.restart()
+    case.run(lasts_s)
+    case.engine.account.balances["USDT"] += 0 if reported else 50
+    case.run(80)
+    assert case.differences() == reported
+
+
+def test_missing_trades_are_reported_and_an_operator_can_supply_them() -> None:
+    case = Case()
+    vars(case.venue)["trades"] = lambda *_: []
+    case.long().run(80)
+    assert (case.differences(), case.last()) == (["trades"], "OrderAccepted")
+    fill = {
+        "order": "entry",
+        "side": "buy",
+        "quantity": D(2),
+        "price": D(100),
+        "fee": D("0.2"),
+        "leaves_quantity": D(0),
+    }
+    case.fills.append(OrderFilled(**case.envelope("by hand") | fill, cause=case.written(PlacementStarted)[0].id))
+    case.restart()
+    case.run(80)
+    assert (case.differences(), case.stops()) == (["trades"], [(2, 90)])
+
+
+def test_comparing_shows_missed_fills_and_differences_and_changes_nothing() -> None:
+    case = Case().long()
+    case.driver = None
+    case.order("unsent")
+    case.move(89)
+    case.engine.account.balances["BTC"] += 1
+    found, missed = compare("book", case.account, case.venue, case.topics.read(), case.engine.clock)
+    assert [each.text for each in found] == ["the book holds 0, the venue 1"]
+    assert [event.order for event in missed if isinstance(event, OrderFilled)] == ["stop"]
+    assert len(case.engine.orders) == 2
+
+
+def test_calls_are_few_at_rest_and_fewer_in_an_outage() -> None:
+    case = Case().long()
+    calls: list[str] = []
+    run = case.faults.run
+
+    def counted(call: Any, action: Any) -> Any:
+        calls.append(call)
+        return run(call, action)
+
+    vars(case.faults)["run"] = counted
+    case.run(600)
+    assert len(calls) - calls.count("public") <= 150
+    calls.clear()
+    case.faults.inject("maintenance", seconds=600)
+    case.run(600)
+    assert len(calls) <= 50
+
+
+def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ledger, "MAX_SEEN", 8)
+    monkeypatch.setattr(ledger, "MAX_PAST", 8)
+    case = Case()
+    for number in range(20):
+        case.order(f"entry {number}")
+        case.exit(f"exit {number}")
+        case.advance(3600)
+    case.orders += case.orders
+    case.run(2)
+    assert case.driver
+    state, line = case.driver.state, case.driver.state.lines[BTC]
+    assert max(map(len, (state.seen, line.past, line.booked, line.lots, line.orders))) <= 8
+    assert len(case.engine.fills) == len(case.written(OrderFilled)) == 40

@@ -1,0 +1,52 @@
+"""Seeded sessions keep every invariant, and an executor with one safeguard removed does not."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+
+import pytest
+
+from quorum.agents.executor import life, protection, reports, trades
+from tests.executor.simulation import Session
+from tests.executor.world import Topics
+
+MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
+    "an order ends before its trades add up": lambda p: p.setitem(life.TRANSITIONS, ("sent", "seen_ended"), "ended"),
+    "a cancel counts once it is sent": lambda p: p.setitem(life.TRANSITIONS, ("open", "cancel"), "ending"),
+    "not found means lost": lambda p: p.setattr(reports, "_deadline", lambda *_: 0),
+    "an unidentified trade is external": lambda p: p.setattr(trades, "_may_own", lambda *_: False),
+    "fees in the coin are ignored": lambda p: p.setattr(trades, "_book_coin_fee", lambda *_: None),
+    "funding is ignored": lambda p: p.setattr(trades, "on_funding", lambda *_: None),
+    "stops are only watched": lambda p: p.setattr(protection, "_rest", lambda *_: ()),
+    "an exit does not wait for the stops": lambda p: p.setattr(protection, "_has_room", lambda *_: True),
+    "nobody is fenced": lambda p: p.setattr(Topics, "is_fenced", False),
+}
+
+
+@pytest.mark.parametrize("first", range(0, 100, 25))
+def test_sessions_keep_every_invariant(first: int) -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(first, first + 25):
+        session = Session(seed)
+        try:
+            session.run()
+        except AssertionError as error:
+            pytest.fail(f"{error}; see `python -m benchmarks.executor --first {seed} --seeds 1`")
+        counts += session.counts
+    assert all(counts[name] for name in ("fills", "faults", "kills", "zombies", "lost", "resends"))
+
+
+def test_a_seed_always_writes_the_same_log() -> None:
+    one, other = Session(1), Session(1)
+    one.run()
+    other.run()
+    assert one.world.fills == other.world.fills
+
+
+@pytest.mark.parametrize("name", MUTATIONS)
+def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    MUTATIONS[name](monkeypatch)
+    with pytest.raises(AssertionError):  # noqa: PT012
+        for seed in range(300):
+            Session(seed).run()

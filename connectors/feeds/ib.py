@@ -12,7 +12,7 @@ from typing import Any
 
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
-from quorum.connectors.feeds.settings import IbContract, IbFeed
+from quorum.connectors.feeds.settings import IbFeed
 from quorum.connectors.feeds.trade_feed import Bars
 from quorum.connectors.feeds.venue import Traits, interval_ns_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
@@ -75,7 +75,7 @@ class InteractiveBrokers:
         where = f"{settings.host}:{settings.port}"
         try:
             await ib.connectAsync(settings.host, settings.port, settings.client_id, timeout=CONNECT_S, readonly=True)
-            contracts = {key: self._contract(each) for key, each in settings.contracts.items()}
+            contracts = {key: self._api.Contract(**each.arguments) for key, each in settings.contracts.items()}
             known = await ib.qualifyContractsAsync(*contracts.values())
         except (OSError, TimeoutError) as error:
             raise FeedError(f"{self._name}: cannot connect to TWS or IB Gateway at {where}: {error}") from None
@@ -83,11 +83,6 @@ class InteractiveBrokers:
             if contract is None:
                 raise FeedError(f"{self._name}: IB finds no contract, or several, for {key}; check `contracts`")
         return contracts
-
-    def _contract(self, contract: IbContract) -> Any:  # noqa: ANN401
-        if contract.type == "future":
-            return self._api.Future(contract.symbol, contract.expiry, contract.exchange, currency=contract.currency)
-        return self._api.Stock(contract.symbol, contract.exchange, contract.currency)
 
     async def _fail_on_disconnect(self, disconnected: asyncio.Event) -> None:
         await disconnected.wait()

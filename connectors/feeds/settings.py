@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
@@ -188,17 +189,6 @@ class WebhookFeed(FeedSettings, frozen=True, kw_only=True, tag="webhook"):
             raise ValueError(
                 "trades, quotes and bars in `tell` require `instruments`, and `instruments` requires one of them"
             )
-
-
-class IbContract(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A contract at Interactive Brokers."""
-
-    type: Literal["future", "stock"]
-    symbol: Name
-    exchange: Name = "SMART"
-    currency: Name = "USD"
-    expiry: str = ""
-    """Month of a future, such as 202512."""
 
 
 class IbFeed(FeedSettings, frozen=True, kw_only=True, tag="ib"):

@@ -110,11 +110,11 @@ class Engine:
         if limit is not None and (bid - limit) * self.position(instrument) <= 0:
             self.liquidate(instrument)
 
-    def submit(self, placements: Sequence[Placement]) -> list[Order]:
-        """Accept one order or an OCO pair, and match it. Raises RejectedError."""
+    def submit(self, placements: Sequence[Placement], *, may_trigger: bool = False) -> list[Order]:
+        """Accept one order or an OCO pair, and match it. `may_trigger` allows a passed stop. Raises RejectedError."""
         for placement in placements:
             self._check_filters(placement)
-            self._check_state(placement)
+            self._check_state(placement, may_trigger=may_trigger)
         orders = [self._accept(placement) for placement in placements]
         if len(orders) > 1:
             orders[1].sibling, orders[0].sibling = orders
@@ -245,12 +245,12 @@ class Engine:
         if quantity * self._price(placement) * market.multiplier < market.min_notional and not self._reduces(placement):
             raise RejectedError("notional")
 
-    def _check_state(self, placement: Placement) -> None:
+    def _check_state(self, placement: Placement, *, may_trigger: bool) -> None:
         twin = self._by_id.get(placement.id) if placement.id else None
         if twin and self.unique_ids in ("all", twin.status):
             raise RejectedError("duplicate")
         if placement.trigger_price is not None:
-            if self._triggers(placement):
+            if self._triggers(placement) and not may_trigger:
                 raise RejectedError("would_trigger")
         elif placement.time_in_force == "post_only" and self._crosses(placement):
             raise RejectedError("would_take")

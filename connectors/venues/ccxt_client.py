@@ -95,7 +95,7 @@ class Client:
         reason = self.describe(error)
         if isinstance(error, _LateError):
             return Refusal(kind="late", reason="the time to send the order has passed")
-        if isinstance(error, (ccxt.OperationFailed, VenueError)):
+        if isinstance(error, (ccxt.OperationFailed, VenueError)) or HTTPStatus.TOO_MANY_REQUESTS in self._statuses:
             wait_s = max(0, self._barred_until - self._clock()) / NS_PER_S
             return Refusal(kind="busy", reason=reason, retry_after_s=wait_s)
         if isinstance(error, ccxt.DuplicateOrderId) or "duplicate" in reason.lower():

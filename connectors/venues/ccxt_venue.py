@@ -70,6 +70,7 @@ class CcxtVenue:
         options = {"defaultType": "spot" if is_spot else "swap", **self.OPTIONS}
         self._client = Client(account.exchange, credentials, url, options, self.BURST_S, clock)
         self.exchange = self._client.exchange
+        self._configure()
         self._listings: dict[str, Row] = {}
         self._markets: dict[str, Market] = {}
         self._skew_ms: int | None = None
@@ -184,6 +185,9 @@ class CcxtVenue:
             yield
         except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything
             raise self._failure(error) from None  # the cause contains the signed URL
+
+    def _configure(self) -> None:
+        """Adjust ccxt where it has no option."""
 
     def _failure(self, error: Exception) -> VenueError:
         if isinstance(error, (ccxt.InvalidNonce, ccxt.AuthenticationError)):

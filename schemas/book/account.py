@@ -5,14 +5,42 @@ Books are shared and journaled, so an account contains no key, no address and no
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
-from quorum.schemas.book.settings import Capital, Count, Holding, Section
+from quorum.schemas.book.settings import Capital, Count, Holding, Section, within
 
 Word = Annotated[str, Meta(pattern=r"^[a-z0-9]{0,40}$(?!\n)")]
 """Part of the name of an environment variable. Without underscores, two different accounts never share a name."""
+Code = Annotated[str, Meta(pattern=r"^[ -~]{1,40}$(?!\n)")]
+"""Printable, because a NUL would start another field in IB's protocol."""
+
+
+class IbContract(Section, frozen=True, kw_only=True):
+    """A contract at Interactive Brokers."""
+
+    type: Literal["future", "stock", "option", "future_option", "cfd"]
+    symbol: Code
+    exchange: Code = "SMART"
+    currency: Code = "USD"
+    expiry: Annotated[str, Meta(pattern=r"^[0-9]{0,8}$(?!\n)")] = ""
+    """Month of a future, such as 202512."""
+    con_id: Annotated[int, within(0, 2**31 - 1, always=True)] = 0
+    """IB's number of the contract, if the other settings match several, as for an option."""
+
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """The contract under the names of IB's API."""
+        types = {"future": "FUT", "stock": "STK", "option": "OPT", "future_option": "FOP", "cfd": "CFD"}
+        return {
+            "secType": types[self.type],
+            "symbol": self.symbol,
+            "exchange": self.exchange,
+            "currency": self.currency,
+            "lastTradeDateOrContractMonth": self.expiry,
+            "conId": self.con_id,
+        }
 
 
 class Account(Section, frozen=True, kw_only=True):
@@ -35,6 +63,8 @@ class Account(Section, frozen=True, kw_only=True):
     """Loss since midnight UTC after which entries are rejected."""
     other_holdings: dict[str, Holding] = {}
     """Quantity in the account that is not the book's, by instrument."""
+    contracts: dict[str, IbContract] = {}
+    """For kind `ib`: the contract of each instrument."""
 
     @property
     def name(self) -> str:

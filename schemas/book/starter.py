@@ -144,6 +144,7 @@ accounts: {{}}  # real money, by venue (docs/venues.md); {{}}: paper
   #   max_orders_per_day: 20  # entries per UTC day
   #   max_daily_loss: 10  # since midnight UTC
   #   other_holdings: {{}}  # quantity that is not the book's, by instrument
+  #   contracts: {{}}  # for kind ib, by instrument: see docs/venue-notes.md
 """
 _FOR_ANY_BOOK = {
     "asked_says": "models that vote",

@@ -18,7 +18,7 @@ LIMITS = ("max_order_notional", "max_position_notional", "max_orders_per_day", "
 PLAIN: dict[str, Any] = {
     "name": "b",
     "instruments": [{"id": "X/USD@m"}],
-    "accounts": {"m": {"kind": "ib", "other_holdings": {}} | dict.fromkeys(LIMITS, 1)},
+    "accounts": {"m": {"kind": "ib", "contracts": {"m": {"type": "stock", "symbol": "X"}}} | dict.fromkeys(LIMITS, 1)},
     "strategy": {"mode": "advisory"},
     "analysts": {"prompt": PROMPT},
     "models": {"m": {"kind": "trend"}},

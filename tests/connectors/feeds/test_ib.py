@@ -15,8 +15,9 @@ import pytest
 
 from quorum.connectors.feeds.ib import InteractiveBrokers
 from quorum.connectors.feeds.protocol import Newest
-from quorum.connectors.feeds.settings import IbContract, IbFeed
+from quorum.connectors.feeds.settings import IbFeed
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from tests.contracts.feeds import Listener
@@ -108,7 +109,7 @@ class Broker:
         def contract(*args: Any, **kwargs: Any) -> Any:
             return SimpleNamespace(args=args, kwargs=kwargs)
 
-        return SimpleNamespace(IB=IB, Future=contract, Stock=contract)
+        return SimpleNamespace(IB=IB, Contract=contract)
 
 
 @pytest.fixture

@@ -13,12 +13,16 @@ from msgspec.structs import replace
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.testvenue.faults import Faults
+from quorum.connectors.testvenue.metatrader import MetaTrader
 from quorum.connectors.testvenue.server import Dialect, serve
+from quorum.connectors.testvenue.tws import Gateway
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.ib import IbVenue
+from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.account import Account
+from quorum.schemas.book.account import Account, IbContract
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
 
@@ -36,6 +40,14 @@ SPOT = Market(
     has_oco=True,
 )
 PERPETUAL = replace(SPOT, instrument="BTC/USDT:USDT@test", kind="perpetual", has_oco=False, has_reduce_only=True)
+DOLLAR_SPOT = replace(SPOT, instrument="BTC/USD@test", quote="USD", has_oco=False)
+STOCK = replace(SPOT, instrument="SPY@test", kind="margin", base="SPY", quote="USD", lot_size=Decimal(1))
+FUTURE = replace(
+    STOCK, instrument="ES@test", kind="future", base="ES", tick_size=Decimal("0.25"), multiplier=Decimal(50)
+)
+CFD = replace(
+    DOLLAR_SPOT, instrument="XAUUSD@test", kind="future", base="XAU", lot_size=Decimal("0.01"), multiplier=Decimal(100)
+)
 
 
 @dataclass
@@ -143,4 +155,26 @@ def ccxt_rig(
         serve(lambda request: dialect.answer(request)) as url,  # noqa: PLW0108 - tests replace `answer`
         closing(adapter(account_at(exchange), [instrument], keys, url, engine.clock)) as venue,
     ):
+        yield Rig(engine, dialect.faults, venue, dialect)
+
+
+@contextmanager
+def ib_rig(market: Market, number: str = Gateway.key, **more: Any) -> Iterator[Rig]:
+    engine = engine_of(market, **more)
+    gateway, instruments = Gateway(engine, Faults(engine)), [Instrument(id=market.instrument)]
+    contract = IbContract(type="future" if market.kind == "future" else "stock", symbol=market.base)
+    account = account_at(kind="ib", contracts={market.instrument: contract})
+    with (
+        gateway.serve() as url,
+        closing(IbVenue(account, instruments, Credentials(number), url, engine.clock)) as venue,
+    ):
+        yield Rig(engine, gateway.faults, venue, gateway)
+
+
+@contextmanager
+def metatrader_rig(market: Market, **more: Any) -> Iterator[Rig]:
+    engine = engine_of(market, **more)
+    dialect, instruments = MetaTrader(engine, Faults(engine)), [Instrument(id=market.instrument)]
+    with serve(dialect.answer) as url:
+        venue = MetaTraderVenue(account_at(kind="metatrader"), instruments, Credentials(dialect.key), url, engine.clock)
         yield Rig(engine, dialect.faults, venue, dialect)

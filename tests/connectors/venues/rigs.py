@@ -8,9 +8,24 @@ from functools import partial
 
 from quorum.connectors.testvenue.binance.futures import BinanceFutures
 from quorum.connectors.testvenue.binance.spot import BinanceSpot
+from quorum.connectors.testvenue.coinbase import Coinbase
+from quorum.connectors.testvenue.kraken import Kraken
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
+from quorum.connectors.venues.ccxt_coinbase import CoinbaseVenue
+from quorum.connectors.venues.ccxt_kraken import KrakenVenue
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
-from tests.connectors.venues.rig import PERPETUAL, SPOT, Rig, ccxt_rig, direct_rig
+from tests.connectors.venues.rig import (
+    CFD,
+    DOLLAR_SPOT,
+    FUTURE,
+    PERPETUAL,
+    SPOT,
+    Rig,
+    ccxt_rig,
+    direct_rig,
+    ib_rig,
+    metatrader_rig,
+)
 
 RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "direct-spot": partial(direct_rig, SPOT),
@@ -18,4 +33,8 @@ RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "binance": partial(ccxt_rig, "binance", BinanceVenue, BinanceSpot, SPOT),
     "binanceusdm": partial(ccxt_rig, "binanceusdm", BinanceFuturesVenue, BinanceFutures, PERPETUAL),
     "any-ccxt": partial(ccxt_rig, "binance", CcxtVenue, BinanceSpot, SPOT),
+    "kraken": partial(ccxt_rig, "kraken", KrakenVenue, Kraken, DOLLAR_SPOT),
+    "coinbase": partial(ccxt_rig, "coinbase", CoinbaseVenue, Coinbase, DOLLAR_SPOT),
+    "ib": partial(ib_rig, FUTURE),
+    "metatrader": partial(metatrader_rig, CFD),
 }

@@ -1,0 +1,368 @@
+"""An account at Interactive Brokers, through TWS or IB Gateway. docs/venue-notes.md lists the assumptions.
+
+The client order id is `orderRef`, and the venue's id is `permId`. An `orderId` identifies nothing: IB reuses them.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from functools import cached_property
+from typing import Any, Literal
+from urllib.parse import parse_qs, urlsplit
+
+from ib_async import Contract, ExecutionFilter, Order
+from ib_async.util import UNSET_DOUBLE
+
+from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.tws import Messages, Tws
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.account import Account
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import (
+    Access,
+    FundingReport,
+    Holdings,
+    Market,
+    OrderReport,
+    Placement,
+    Quote,
+    Refusal,
+    TradeReport,
+)
+
+PAPER_URL = "tws://127.0.0.1:7497"
+CLIENT_ID = "72"
+COMMISSION_WAIT_S = 10
+SECURITIES = ("STK", "FUT", "OPT", "FOP", "CFD")
+"""Types whose position IB reports and whose value is quantity x price x multiplier."""
+ORDER_TYPES = {"market": "MKT", "limit": "LMT", "stop": "STP", "take_profit": "MIT"}
+ENDED: dict[str, Literal["filled", "canceled", "rejected"]] = {
+    "Filled": "filled",
+    "Cancelled": "canceled",
+    "ApiCancelled": "canceled",
+    "Inactive": "rejected",
+}
+ACKNOWLEDGED = {"PreSubmitted", "Submitted", "Filled", "Cancelled"}
+REFUSALS: dict[int, Literal["busy", "invalid"]] = {
+    100: "busy",
+    103: "busy",
+    **dict.fromkeys((110, 111, 200, 201, 203, 321, 355, 387, 434, 435, 10243, 10318), "invalid"),
+}
+"""Codes that end a new order. Any other code, such as 399, 404, 2109 or 10349, may be a remark on a live one."""
+BID, ASK = 1, 2
+CANCEL_OTHERS_WITH_BLOCK = 1
+ADDED_LIQUIDITY = 1
+
+
+class IbVenue:
+    """Implements `Venue`. The key of the credentials is the account number, needed if the login has several."""
+
+    def __init__(
+        self,
+        account: Account,
+        instruments: Sequence[Instrument],
+        credentials: Credentials,
+        url: str | None = None,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        try:
+            parts = urlsplit(url or PAPER_URL)
+            host, port = parts.hostname, parts.port
+            self._client_id = int(parse_qs(parts.query).get("client_id", [CLIENT_ID])[0])
+        except ValueError:
+            host = port = None
+        if not (host and port):
+            raise VenueError(f"{url} is not an address of TWS; write it like {PAPER_URL}?client_id={CLIENT_ID}")
+        if missing := [each.id for each in instruments if each.id not in account.contracts]:
+            raise VenueError(f"{missing[0]} has no contract at IB; add it to `contracts` of its account")
+        self._account, self._instruments, self._clock = account, instruments, clock
+        self._number = credentials.key
+        self._free_id = 0
+        """Outlasts a lost connection, whose last order TWS may not have counted yet."""
+        self._tws = Tws(host, port, self._client_id)
+
+    def access(self) -> Access:
+        """Check the account number and the clock. The API has no request that moves money."""
+        self._begin().reqCurrentTime()
+        [(at_s,)] = self._tws.answer("currentTime")["currentTime"]
+        return Access(can_trade=None, can_withdraw=False, clock_skew_ms=(at_s - self._clock() // NS_PER_S) * 1000)
+
+    def markets(self) -> list[Market]:
+        """Return the rules for each contract. Commissions are not a share of the value, so there are no rates."""
+        return [
+            Market(
+                instrument=instrument,
+                kind="future" if details.contract.secType == "FUT" else "margin",
+                base=details.contract.symbol,
+                quote=details.contract.currency,
+                lot_size=_decimal(details.sizeIncrement or 1),
+                tick_size=_decimal(details.minTick),
+                min_quantity=_decimal(details.minSize),
+                multiplier=_decimal(details.contract.multiplier or 1),
+                has_oco=True,
+            )
+            for instrument, details in self._details.items()
+        ]
+
+    def prepare(self) -> None:
+        """Do nothing: IB sets margins itself."""
+
+    def quote(self, instrument: str) -> Quote:
+        """Return the best bid and ask. Delayed prices do not count."""
+        contract, client = self._details[instrument].contract, self._begin()
+        request = client.getReqId()
+        client.reqMktData(request, contract, "", snapshot=True, regulatorySnapshot=False, mktDataOptions=[])
+
+        def prices(messages: Messages) -> dict[int, Decimal]:
+            ticks = messages.get("priceSizeTick", ())
+            return {kind: _decimal(price) for about, kind, price, _ in ticks if about == request and price > 0}
+
+        found = prices(self._tws.answer("tickSnapshotEnd", request, lambda got: {BID, ASK} <= prices(got).keys()))
+        if not {BID, ASK} <= found.keys():
+            raise VenueError(f"IB has no live bid and ask for {instrument}: its market is closed, or not subscribed")
+        return Quote(instrument=instrument, bid=found[BID], ask=found[ASK])
+
+    def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        """Send an order, or an OCA group. IB takes a group order by order, so the target alone may be rejected."""
+        first, *others = sorted(placements, key=lambda each: each.order_type != "stop")
+        group = first.id if others else ""
+        head = self._send(first, group)
+        if isinstance(head, Refusal):
+            return head
+        reports = {first.id: head}
+        for other in others:
+            sent = self._send(other, group)
+            reports[other.id] = _report(other, "", 0, "Inactive", sent.reason) if isinstance(sent, Refusal) else sent
+        return [reports[each.id] for each in placements]
+
+    def cancel(self, placement: Placement, venue_order: str) -> None:
+        """Cancel an order under the `orderId` that it has now."""
+        for order, report in self._open():
+            if report.id == placement.id or report.venue_order == venue_order:
+                if order.clientId != self._client_id:
+                    raise VenueError(
+                        f"IB lets only client_id={order.clientId} cancel order {order.permId}; use that id"
+                    )
+                self._begin().cancelOrder(order.orderId)
+                self._tws.flush()
+
+    def find(self, placement: Placement) -> OrderReport | None:
+        """Search open orders, then today's ended orders, then today's executions: the way that an order moves."""
+        listed = next((report for _, report in self._open() if report.id == placement.id), None)
+        if listed and listed.status != "rejected":
+            return listed
+        self._begin().reqCompletedOrders(apiOnly=False)
+        ended = [
+            _report(placement, order.permId, order.filledQuantity, state.status, state.completedStatus)
+            for _, order, state in self._tws.answer("completedOrdersEnd").get("completedOrder", ())
+            if (order.orderRef, order.account) == (placement.id, self._number)
+        ]
+        if ended:
+            return max(ended, key=lambda each: each.filled)
+        if listed:  # inactive but not ended: IB holds it, and it can still trade
+            return _report(placement, listed.venue_order, listed.filled, "Submitted", "inactive")
+        fills = [each for each, _ in self._executions(placement.instrument) if each.orderRef == placement.id]
+        if not fills:
+            return None
+        filled = sum(_decimal(each.shares) for each in fills)
+        return _report(placement, fills[0].permId, filled, "Filled" if filled >= placement.quantity else "Cancelled")
+
+    def open_orders(self) -> list[OrderReport]:
+        """Return the account's open orders, those of other clients and manual ones included."""
+        return [report for _, report in self._open() if report.status == "open"]
+
+    def trades(self, instrument: str, since: int) -> list[TradeReport]:
+        """Return today's executions, up to the first recent one whose commission has not arrived."""
+        found, currency = [], self._details[instrument].contract.currency
+        for execution, fee in self._executions(instrument):
+            at = int(execution.time.timestamp()) * NS_PER_S
+            if at + NS_PER_S <= since:  # IB gives whole seconds
+                continue
+            if fee is None and abs(self._clock() - at) < COMMISSION_WAIT_S * NS_PER_S:
+                break
+            found.append(
+                TradeReport(
+                    id=_uncorrected(execution.execId),
+                    venue_order=str(execution.permId),
+                    instrument=instrument,
+                    side="buy" if execution.side == "BOT" else "sell",
+                    quantity=_decimal(execution.shares),
+                    price=_decimal(execution.price),
+                    fee=_decimal(fee.commission if fee else 0),
+                    fee_currency=fee.currency if fee else currency,
+                    is_maker=execution.lastLiquidity == ADDED_LIQUIDITY,
+                    at=at,
+                )
+            )
+        return found
+
+    def funding(self, instrument: str, since: int) -> list[FundingReport]:
+        """Return nothing: these contracts pay no funding."""
+        return []
+
+    def holdings(self) -> Holdings:
+        """Return cash by currency, and positions."""
+        names, client = self._names, self._begin()
+        request = client.getReqId()
+        client.reqPositions()
+        self._tws.answer("positionEnd")
+        client.cancelPositions()
+        client.reqAccountUpdatesMulti(request, self._number, "", ledgerAndNLV=True)
+        messages = self._tws.answer("accountUpdateMultiEnd", request)
+        client.cancelAccountUpdatesMulti(request)
+        held = {each[1].conId: each[2] for each in messages.get("position", ()) if each[0] == self._number}
+        return Holdings(
+            balances={
+                currency: _decimal(value)
+                for _, number, _, tag, value, currency in messages.get("accountUpdateMulti", ())
+                if (number, tag.removeprefix("$LEDGER-")) == (self._number, "CashBalance") and currency != "BASE"
+            },
+            positions={instrument: _decimal(held.get(con_id, 0)) for con_id, instrument in names.items()},
+        )
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._tws.close()
+        self._free_id = 0
+
+    def _begin(self) -> Any:  # noqa: ANN401
+        """Return the client. The account is checked each time, since TWS may come back under another login."""
+        client = self._tws.begin()
+        numbers = client.getAccounts()
+        if not self._number and len(numbers) == 1:
+            self._number = numbers[0]
+        if self._number not in numbers:
+            variable = f"QUORUM_VENUE_{self._account.name.upper()}_KEY"
+            raise VenueError(f"TWS is logged in to {', '.join(numbers)}; set {variable} to the account to trade")
+        return client
+
+    @cached_property
+    def _details(self) -> dict[str, Any]:
+        found = {}
+        for instrument in self._instruments:
+            client = self._begin()
+            request = client.getReqId()
+            client.reqContractDetails(request, Contract(**self._account.contracts[instrument.id].arguments))
+            matches = self._tws.answer("contractDetailsEnd", request).get("contractDetails", [])
+            if len(matches) != 1:
+                raise VenueError(f"IB has {len(matches)} contracts for {instrument.id}; set `expiry` or `con_id`")
+            details = found[instrument.id] = matches[0][1]
+            if details.contract.secType not in SECURITIES or details.priceMagnifier > 1:
+                raise VenueError(
+                    f"{instrument.id} is quoted in cents, or is none of {', '.join(SECURITIES)}; remove it"
+                )
+        return found
+
+    @property
+    def _names(self) -> dict[int, str]:
+        return {details.contract.conId: instrument for instrument, details in self._details.items()}
+
+    def _open(self) -> list[tuple[Any, OrderReport]]:
+        names, client = self._names, self._begin()
+        client.reqAllOpenOrders()
+        messages = self._tws.answer("openOrderEnd")
+        filled = {each[5]: each[2] for each in messages.get("orderStatus", ())}
+        found = {}
+        for order_id, contract, order, state in messages.get("openOrder", ()):
+            if order.clientId == self._client_id:
+                client.updateReqId(order_id + 1)
+            if order.account == self._number and contract.conId in names:
+                found[order.permId, order_id] = (
+                    order,
+                    OrderReport(
+                        id=order.orderRef,
+                        venue_order=str(order.permId),
+                        instrument=names[contract.conId],
+                        side="buy" if order.action == "BUY" else "sell",
+                        quantity=_decimal(order.totalQuantity),
+                        filled=_decimal(filled.get(order.permId, 0)),
+                        status=ENDED.get(state.status, "open"),
+                    ),
+                )
+        return list(found.values())
+
+    def _executions(self, instrument: str) -> list[tuple[Any, Any]]:
+        """Return the latest correction of each execution with its commission report, if any, oldest first."""
+        con_id, client = self._details[instrument].contract.conId, self._begin()
+        request = client.getReqId()
+        client.reqExecutions(request, ExecutionFilter(acctCode=self._number))
+        self._tws.answer("execDetailsEnd", request)
+        messages = self._tws.flush()  # commissions may follow the end of the list
+        reports = sorted((each for (each,) in messages.get("commissionReport", ())), key=lambda each: each.execId)
+        fees = {_uncorrected(each.execId): each for each in reports if each.commission != UNSET_DOUBLE}
+        latest = {
+            _uncorrected(each.execId): each
+            for _, contract, each in sorted(messages.get("execDetails", ()), key=lambda each: each[2].execId)
+            if (contract.conId, each.acctNumber) == (con_id, self._number)
+        }
+        return sorted(((each, fees.get(key)) for key, each in latest.items() if each.shares), key=lambda x: x[0].time)
+
+    def _send(self, placement: Placement, group: str) -> OrderReport | Refusal:
+        if placement.time_in_force == "post_only":
+            return Refusal(kind="invalid", reason="IB has no post-only orders for these contracts")
+        try:
+            client = self._begin()
+            self._open()  # skips the ids in use: an order with the id of a resting one would replace it
+            if self._begin() is not client:
+                return Refusal(kind="busy", reason="TWS has just restarted")
+        except VenueError as error:
+            return Refusal(kind="busy", reason=str(error))
+        if self._clock() > placement.send_by:
+            return Refusal(kind="late", reason="the time to send the order has passed")
+        client.updateReqId(self._free_id)
+        contract, order_id = self._details[placement.instrument].contract, client.getReqId()
+        order = Order(
+            action=placement.side.upper(),
+            totalQuantity=float(placement.quantity),
+            orderType=ORDER_TYPES[placement.order_type],
+            lmtPrice=float(placement.limit_price or UNSET_DOUBLE),
+            auxPrice=float(placement.trigger_price or UNSET_DOUBLE),
+            tif="DAY" if placement.order_type == "market" else placement.time_in_force.upper(),
+            ocaGroup=group,
+            ocaType=CANCEL_OTHERS_WITH_BLOCK if group else 0,
+            account=self._number,
+            orderRef=placement.id,
+            outsideRth=contract.secType == "FUT",
+        )
+        self._free_id = order_id + 1
+        client.placeOrder(order_id, contract, order)
+
+        def outcomes(messages: Messages) -> list[OrderReport | Refusal]:
+            refusals = [
+                Refusal(kind="funds" if "margin" in text.lower() else REFUSALS[code], reason=f"IB {code}: {text}")
+                for about, code, text, _ in messages.get("error", ())
+                if about == order_id and code in REFUSALS
+            ]
+            reports = [
+                _report(placement, perm_id, filled, status)
+                for about, status, filled, _, _, perm_id, _, _, client_id, *_ in messages.get("orderStatus", ())
+                if (about, client_id) == (order_id, self._client_id) and perm_id and status in ACKNOWLEDGED
+            ]
+            return [*refusals, *reports] if any(each.filled for each in reports) else [*reports, *refusals]
+
+        return outcomes(self._tws.wait(lambda messages: bool(outcomes(messages))))[-1]
+
+
+def _report(placement: Placement, perm_id: object, filled: object, status: str, reason: str = "") -> OrderReport:
+    return OrderReport(
+        id=placement.id,
+        venue_order=str(perm_id),
+        instrument=placement.instrument,
+        side=placement.side,
+        quantity=placement.quantity,
+        filled=_decimal(filled),
+        status=ENDED.get(status, "open"),
+        reason=reason,
+    )
+
+
+def _uncorrected(exec_id: str) -> str:
+    """Return the part of an execution's id that its corrections share: all but the digits after the last period."""
+    return exec_id.rpartition(".")[0] or exec_id
+
+
+def _decimal(value: object) -> Decimal:
+    return Decimal(0) if value == UNSET_DOUBLE else Decimal(str(value).removesuffix(".0"))

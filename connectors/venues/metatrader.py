@@ -1,0 +1,308 @@
+"""A MetaTrader 5 netting account, through examples/metatrader_bridge.py. Quantities are lots.
+
+A comment is too short for 32 digits, and brokers overwrite it. So an order is found by its magic number, a hash of the
+client order id, and the comment holds the id in base64 for as long as it lasts.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import re
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from decimal import Decimal
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from typing import Any, Literal
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from quorum.connectors.venues.credentials import Credentials
+from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.book.account import Account
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import (
+    Access,
+    FundingReport,
+    Holdings,
+    Market,
+    OrderReport,
+    Placement,
+    Quote,
+    Refusal,
+    TradeReport,
+)
+
+BRIDGE_URL = "http://127.0.0.1:8228"
+TIMEOUT_S = 15.0
+IN_FLIGHT_S = 200
+"""The terminal waits up to three minutes for the broker's server."""
+DAY_S = 86_400
+MAX_TICK_AGE_S = 1200
+"""Less than the smallest error that a wrong time zone causes."""
+
+# The package's constants. Order types alternate between buy and sell.
+DEAL, PENDING, REMOVE = 1, 5, 8
+MARKET, LIMIT, STOP = 0, 2, 4
+FILL_OR_KILL, IMMEDIATE_OR_CANCEL, RETURN = 0, 1, 2
+ALLOWS_FOK, ALLOWS_IOC = 1, 2
+HEDGING = 2
+INVALID_PARAMS = -2
+ENDED: dict[int, Literal["canceled", "filled", "rejected", "expired"]] = {
+    2: "canceled",
+    4: "filled",
+    5: "rejected",
+    6: "expired",
+}
+ACCEPTED = {10008, 10009, 10010}
+REFUSALS: dict[int, Literal["busy", "funds", "invalid"]] = {
+    10019: "funds",
+    **dict.fromkeys((10004, 10018, 10020, 10021, 10024, 10026, 10027), "busy"),
+    **dict.fromkeys((10006, *range(10013, 10018), 10022, 10030, *range(10032, 10037), *range(10038, 10047)), "invalid"),
+}
+"""Any other return code, such as 10012 (timeout) or 10031 (no connection), leaves the outcome unknown."""
+
+
+class MetaTraderVenue:
+    """Implements `Venue`. The key of the credentials is the bridge's token."""
+
+    def __init__(
+        self,
+        account: Account,
+        instruments: Sequence[Instrument],
+        credentials: Credentials,
+        url: str | None = None,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        if not credentials.key:
+            raise VenueError(f"the bridge's token is missing: set QUORUM_VENUE_{account.name.upper()}_KEY")
+        self._url, self._token, self._clock = urlsplit(url or BRIDGE_URL), credentials.key, clock
+        self._names = {_symbol(each.id): each.id for each in instruments}
+        self._offset_s = self._skew_ms = 0
+        """How far the broker's time zone is ahead of UTC, and the bridge's clock ahead of ours."""
+
+    def access(self) -> Access:
+        """Check the account's mode and currency. The terminal cannot withdraw."""
+        account, terminal = self._call("account_info"), self._call("terminal_info")
+        problems = [
+            f"{each.instrument} is quoted in {each.quote}, but the account is in {account['currency']}; remove it"
+            for each in self.markets()
+            if each.quote != account["currency"]
+        ]
+        if account["margin_mode"] == HEDGING:
+            problems.append("this is a hedging account, where a stop would open a second position; use a netting one")
+        if not terminal["trade_allowed"] or terminal["tradeapi_disabled"]:
+            problems.append("the terminal refuses programs' orders; turn on Algo Trading and the Python API")
+        can_trade = account["trade_allowed"] and account["trade_expert"]
+        return Access(can_trade=can_trade, can_withdraw=False, clock_skew_ms=self._skew_ms, problems=tuple(problems))
+
+    def markets(self) -> list[Market]:
+        """Return the rules for each symbol, and add it to the Market Watch, without which it has no prices."""
+        found = []
+        for symbol, instrument in self._names.items():
+            if not self._call("symbol_select", symbol):
+                raise VenueError(f"the MetaTrader broker has no symbol {symbol}; spell it as the Market Watch does")
+            rules = self._call("symbol_info", symbol)
+            found.append(
+                Market(
+                    instrument=instrument,
+                    kind="future",  # a trade moves no cash until it is closed
+                    base=rules["currency_base"],
+                    quote=rules["currency_profit"],
+                    lot_size=rules["volume_step"],
+                    tick_size=rules["trade_tick_size"] or rules["point"],
+                    min_quantity=rules["volume_min"],
+                    multiplier=rules["trade_contract_size"],
+                    in_flight_s=IN_FLIGHT_S,
+                )
+            )
+        return found
+
+    def prepare(self) -> None:
+        """Do nothing: the broker sets the leverage."""
+
+    def quote(self, instrument: str) -> Quote:
+        """Return the best bid and ask, unless their time shows a closed market or a wrong time zone."""
+        tick = self._call("symbol_info_tick", _symbol(instrument))
+        age_s = abs(self._clock() - self._utc(tick["time_msc"])) // NS_PER_S
+        if age_s > MAX_TICK_AGE_S or not (tick["bid"] and tick["ask"]):
+            raise VenueError(
+                f"the last price of {instrument} is {age_s // 60} minutes off the clock: "
+                "the market is closed, or the bridge's --zone is wrong"
+            )
+        return Quote(instrument=instrument, bid=tick["bid"], ask=tick["ask"])
+
+    def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        """Send one order."""
+        [placement] = placements
+        try:
+            request = self._request(placement)
+        except VenueError as failure:
+            request = Refusal(kind="busy", reason=str(failure))
+        if self._clock() > placement.send_by:
+            request = Refusal(kind="late", reason="the time to send the order has passed")
+        if isinstance(request, Refusal):
+            return request
+        send_by_ms = placement.send_by // NS_PER_MS + self._skew_ms
+        status, answer = self._post("order_send", {"args": [request], "send_by_ms": send_by_ms})
+        result, error = answer.get("result"), answer.get("error")
+        if status != HTTPStatus.OK:
+            return Refusal(kind="late" if status == HTTPStatus.GONE else "busy", reason=str(error))
+        if error and error[0] == INVALID_PARAMS:
+            return Refusal(kind="invalid", reason=error[1])
+        said = f"MetaTrader {result['retcode']}: {result['comment']}" if result else f"MetaTrader: {error}"
+        if result and result["retcode"] in REFUSALS:
+            return Refusal(kind=REFUSALS[result["retcode"]], reason=said)
+        if not (result and result["retcode"] in ACCEPTED and result["order"]):
+            raise VenueError(said)
+        filled = result["volume"] if result["deal"] else Decimal(0)
+        return [
+            OrderReport(
+                id=placement.id,
+                venue_order=str(result["order"]),
+                instrument=placement.instrument,
+                side=placement.side,
+                quantity=placement.quantity,
+                filled=filled,
+                status="filled" if filled == placement.quantity else "open",
+            )
+        ]
+
+    def cancel(self, placement: Placement, venue_order: str) -> None:
+        """Ask to remove a pending order."""
+        result = self._call("order_send", {"action": REMOVE, "order": int(venue_order)})
+        if result["retcode"] not in ACCEPTED and REFUSALS.get(result["retcode"]) != "invalid":
+            raise VenueError(f"MetaTrader did not cancel {placement.id}: {result['retcode']} {result['comment']}")
+
+    def find(self, placement: Placement) -> OrderReport | None:
+        """Search open orders, then the history, by magic number."""
+        magic = _magic(placement.id)
+        for query in (("orders_get",), ("history_orders_get", *self._span(placement.send_by))):
+            if orders := [each for each in self._call(*query) if each["magic"] == magic]:
+                # A rejected attempt has the same number, and so may a later order by which the broker closes out.
+                first = min(orders, key=lambda each: (ENDED.get(each["state"]) == "rejected", each["ticket"]))
+                return replace(self._report(first, is_open=query[0] == "orders_get"), id=placement.id)
+        return None
+
+    def open_orders(self) -> list[OrderReport]:
+        """Return the pending orders."""
+        return [self._report(each, is_open=True) for each in self._call("orders_get") if each["symbol"] in self._names]
+
+    def trades(self, instrument: str, since: int) -> list[TradeReport]:
+        """Return the deals. Swaps are charged on the deal that closes a position, so they count as its fee."""
+        currency = self._call("account_info")["currency"]
+        return [
+            TradeReport(
+                id=str(deal["ticket"]),
+                venue_order=str(deal["order"]),
+                instrument=instrument,
+                side="sell" if deal["type"] else "buy",
+                quantity=deal["volume"],
+                price=deal["price"],
+                fee=-(deal["commission"] + deal["fee"] + deal["swap"]),
+                fee_currency=currency,
+                at=self._utc(deal["time_msc"]),
+            )
+            for deal in self._call("history_deals_get", *self._span(since))
+            if deal["symbol"] == _symbol(instrument) and deal["type"] in {0, 1}
+            if self._utc(deal["time_msc"] + 1) > since
+        ]
+
+    def funding(self, instrument: str, since: int) -> list[FundingReport]:
+        """Return nothing: swaps come with the deals."""
+        return []
+
+    def holdings(self) -> Holdings:
+        """Return the balance and the positions."""
+        account, positions = self._call("account_info"), dict.fromkeys(self._names.values(), Decimal(0))
+        for each in self._call("positions_get"):
+            if each["symbol"] in self._names:
+                positions[self._names[each["symbol"]]] += -each["volume"] if each["type"] else each["volume"]
+        return Holdings(balances={account["currency"]: account["balance"]}, positions=positions)
+
+    def close(self) -> None:
+        """Do nothing: each call has its own connection."""
+
+    def _request(self, placement: Placement) -> dict[str, Any] | Refusal:
+        """Translate an order. MetaTrader refuses a pending order that the market has reached, whatever its type."""
+        rules, quote = self._call("symbol_info", _symbol(placement.instrument)), self.quote(placement.instrument)
+        sells, is_stop = placement.side == "sell", placement.order_type == "stop"
+        touch = quote.bid if sells else quote.ask
+        price = placement.trigger_price or placement.limit_price or touch
+        room = touch - price if sells else price - touch
+        request = {
+            "symbol": rules["name"],
+            "volume": float(placement.quantity),
+            "magic": _magic(placement.id),
+            "comment": base64.b64encode(bytes.fromhex(placement.id)).decode().rstrip("="),
+        }
+        if room > 0 if is_stop else room < 0:
+            if placement.time_in_force == "ioc":
+                return Refusal(kind="invalid", reason=f"the market, at {touch}, is beyond the limit of {price}")
+            kind = (STOP if is_stop else LIMIT) + sells
+            return request | {"action": PENDING, "type": kind, "price": float(price), "type_filling": RETURN}
+        if placement.trigger_price or placement.time_in_force == "post_only":
+            reason = f"the market, at {touch}, has reached {price}"
+            return Refusal(kind="would_trigger" if placement.trigger_price else "would_take", reason=reason)
+        allowed = rules["filling_mode"]
+        filling = IMMEDIATE_OR_CANCEL if allowed & ALLOWS_IOC else FILL_OR_KILL if allowed & ALLOWS_FOK else RETURN
+        slippage = room if placement.limit_price else touch / 100
+        request |= {"action": DEAL, "type": MARKET + sells, "price": float(touch), "type_filling": filling}
+        return request | {"deviation": int(slippage / rules["point"])}
+
+    def _report(self, order: dict[str, Any], *, is_open: bool) -> OrderReport:
+        written = re.match(r"[A-Za-z0-9+/]{22}", order["comment"])
+        client_id = base64.b64decode(written[0] + "==").hex() if written else ""
+        return OrderReport(
+            id=client_id if _magic(client_id) == order["magic"] else "",
+            venue_order=str(order["ticket"]),
+            instrument=self._names[order["symbol"]],
+            side="sell" if order["type"] % 2 else "buy",
+            quantity=order["volume_initial"],
+            filled=order["volume_initial"] - order["volume_current"],
+            status="open" if is_open else ENDED.get(order["state"], "canceled"),
+        )
+
+    def _utc(self, server_ms: int) -> int:
+        return server_ms * NS_PER_MS - self._offset_s * NS_PER_S
+
+    def _span(self, since: int) -> tuple[int, int]:
+        """Return a span from `since` until now that is wide enough for any time zone."""
+        now = self._clock()
+        return max(0, min(since, now) // NS_PER_S - DAY_S), now // NS_PER_S + DAY_S
+
+    def _call(self, function: str, *arguments: object) -> Any:  # noqa: ANN401
+        _, answer = self._post(function, {"args": arguments})
+        if answer.get("result") is None:
+            raise VenueError(f"MetaTrader's {function} failed: {answer.get('error')}")
+        return answer["result"]
+
+    def _post(self, function: str, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+        """Return the bridge's own answer. `http.client` neither retries, nor follows redirects, nor uses proxies."""
+        connect = HTTPSConnection if self._url.scheme == "https" else HTTPConnection
+        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+        try:
+            with closing(connect(self._url.netloc, timeout=TIMEOUT_S)) as connection:
+                connection.request(
+                    "POST", f"{self._url.path.rstrip('/')}/mt5/{function}", json.dumps(body).encode(), headers
+                )
+                with connection.getresponse() as response:
+                    # 15 digits drop the noise of binary sums, as in a volume of 0.30000000000000004.
+                    answer = json.load(response, parse_float=lambda text: Decimal(f"{float(text):.15g}"))
+            self._offset_s, self._skew_ms = answer["offset_s"], answer["now_ms"] - self._clock() // NS_PER_MS
+        except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
+            raise VenueError(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
+        return response.status, answer
+
+
+def _symbol(instrument: str) -> str:
+    return instrument.rpartition("@")[0]
+
+
+def _magic(client_id: str) -> int:
+    return int.from_bytes(hashlib.sha256(client_id.encode()).digest()[:7])

@@ -1,0 +1,91 @@
+"""Serve a MetaTrader 5 terminal to Quorum's executor. Run it on the terminal's Windows machine; it needs no Quorum.
+
+    pip install MetaTrader5 tzdata
+    set METATRADER_TOKEN=a long random text
+    python metatrader_bridge.py --login 1234567 --zone America/New_York --plus-hours 7
+
+It listens on 127.0.0.1; reach it from another machine through an SSH tunnel. docs/venue-notes.md has the protocol.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hmac
+import importlib
+import json
+import os
+import time
+from datetime import datetime, timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import Any
+from zoneinfo import ZoneInfo
+
+FUNCTIONS = {
+    *("account_info", "terminal_info", "symbol_select", "symbol_info", "symbol_info_tick"),
+    *("positions_get", "orders_get", "history_orders_get", "history_deals_get", "order_send"),
+}
+MIN_TOKEN_CHARS = 16
+
+
+def plain(value: Any) -> Any:  # noqa: ANN401
+    """Turn the package's named tuples into dicts."""
+    if hasattr(value, "_asdict"):
+        return {name: plain(each) for name, each in value._asdict().items()}
+    return [plain(each) for each in value] if isinstance(value, tuple) else value
+
+
+def call(mt5: Any, login: int, function: str, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:  # noqa: ANN401
+    """Call one function of the package, and return the HTTP status and the answer."""
+    if function not in FUNCTIONS:
+        return 404, {"error": "no such function"}
+    if mt5.terminal_info() is None:
+        mt5.initialize()
+    terminal, account = mt5.terminal_info(), mt5.account_info()
+    # Offline, the terminal lists outdated orders. And a person can switch it to another account at any time.
+    if not (terminal and terminal.connected and account and account.login == login):
+        return 409, {"error": f"the terminal is not connected to account {login}"}
+    if "send_by_ms" in body and time.time() * 1000 > body["send_by_ms"]:
+        return 410, {"error": "the request came too late"}
+    result = getattr(mt5, function)(*body["args"])
+    return 200, {"result": plain(result), "error": mt5.last_error() if result is None else None}
+
+
+def bridge(mt5: Any, token: str, options: argparse.Namespace) -> HTTPServer:  # noqa: ANN401
+    """Return a server that takes one request at a time, so that a query cannot overtake an order in the terminal."""
+
+    class Handler(BaseHTTPRequestHandler):
+        timeout = 5
+
+        def do_POST(self) -> None:
+            body = self.rfile.read(min(abs(int(self.headers.get("Content-Length", 0))), 1 << 16))
+            if hmac.compare_digest(self.headers.get("Authorization", "").encode(), f"Bearer {token}".encode()):
+                status, answer = call(mt5, options.login, self.path.rpartition("/")[2], json.loads(body))
+            else:
+                status, answer = 401, {"error": "wrong token"}
+            now = datetime.now(options.zone)
+            offset = (now.utcoffset() or timedelta()) + timedelta(hours=options.plus_hours)
+            clock = {"now_ms": int(now.timestamp() * 1000), "offset_s": int(offset.total_seconds())}
+            self.send_response(status)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps(answer | clock).encode())
+
+    return HTTPServer(("127.0.0.1", options.port), Handler)
+
+
+def main() -> None:
+    """Serve until interrupted."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--login", type=int, required=True, help="the only account that may be used")
+    parser.add_argument("--zone", type=ZoneInfo, required=True, help="the time zone of the broker's server")
+    parser.add_argument("--plus-hours", type=int, default=0, help="hours by which the server is ahead of that zone")
+    parser.add_argument("--port", type=int, default=8228)
+    options = parser.parse_args()
+    token = os.environ.get("METATRADER_TOKEN", "")
+    if len(token) < MIN_TOKEN_CHARS:
+        parser.error(f"set METATRADER_TOKEN to a random text of at least {MIN_TOKEN_CHARS} characters")
+    bridge(importlib.import_module("MetaTrader5"), token, options).serve_forever()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,113 @@
+"""What is peculiar to Interactive Brokers, through ib_async and the test venue's TWS."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from decimal import Decimal
+
+import pytest
+from ib_async import IB, LimitOrder, Stock
+from msgspec.structs import replace
+
+from quorum.connectors.testvenue.faults import Faults
+from quorum.connectors.testvenue.tws import Gateway
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import VenueError
+from tests.connectors.venues.rig import FUTURE, STOCK, Rig, engine_of, ib_rig
+
+
+@pytest.fixture
+def rig() -> Iterator[Rig]:
+    with ib_rig(FUTURE) as rig:
+        yield rig
+
+
+def test_ids_that_restart_lower_neither_replace_nor_cancel_another_order(rig: Rig) -> None:
+    bought, stop = rig.order(), rig.order("sell", stop=4900)
+    reports = [rig.place(bought), rig.place(stop)]
+    rig.venue.close()
+    rig.dialect.restart()
+    for _ in range(4):
+        rig.place(rig.order(limit=4000))
+    rig.venue.cancel(bought, reports[0].venue_order)
+    assert len(rig.engine.resting) == 5
+    rig.venue.cancel(stop, reports[1].venue_order)
+    assert (rig.state(stop), len(rig.engine.resting)) == (("canceled", 0), 4)
+
+
+def test_a_fill_during_the_restart_is_found_until_midnight(rig: Rig) -> None:
+    order = rig.order(limit=4900)
+    report = rig.place(order)
+    rig.dialect.restart()
+    rig.move(4890)
+    rig.engine.forget(filled=True)
+    assert rig.found(order) == replace(report, status="filled", filled=2)
+    rig.wait(86_400)
+    assert (rig.venue.find(order), rig.venue.trades(rig.instrument, 0)) == (None, [])
+    assert rig.venue.holdings().positions == {rig.instrument: 2}
+
+
+@pytest.mark.parametrize(("delay_s", "fee"), [(5, "500.1"), (60, "0")])
+def test_a_trade_waits_ten_seconds_for_its_commission(rig: Rig, delay_s: int, fee: str) -> None:
+    rig.dialect.commission_delay_ns = delay_s * NS_PER_S
+    rig.place(rig.order())
+    assert rig.venue.trades(rig.instrument, 0) == []
+    rig.wait(10)
+    assert [each.fee for each in rig.venue.trades(rig.instrument, 0)] == [Decimal(fee)]
+
+
+def test_a_correction_is_not_a_second_trade(rig: Rig) -> None:
+    rig.place(rig.order())
+    (first,) = rig.venue.trades(rig.instrument, 0)
+    rig.dialect.corrections.append(replace(rig.engine.fills[0], price=Decimal(4999)))
+    assert rig.venue.trades(rig.instrument, 0) == [replace(first, price=4999)]
+
+
+def test_a_gateway_that_is_cut_off_gets_no_order_and_is_not_believed(rig: Rig) -> None:
+    rig.venue.markets()
+    rig.dialect.is_online = False
+    assert rig.refusal(rig.order()) == "busy"
+    with pytest.raises(VenueError, match="lost its connection"):
+        rig.venue.find(rig.order())
+    rig.dialect.is_online = True
+    rig.place(rig.order())
+
+
+def test_a_pair_whose_stop_trades_at_once_leaves_no_target(rig: Rig) -> None:
+    rig.place(rig.order())
+    reports = rig.venue.place([rig.order("sell", stop=5100, order_type="take_profit"), rig.order("sell", stop=5050)])
+    assert isinstance(reports, list)
+    assert ([each.status for each in reports], rig.engine.resting) == (["rejected", "filled"], {})
+
+
+@pytest.mark.parametrize("number", ["", "U1"])
+def test_the_account_is_never_guessed(number: str) -> None:
+    with ib_rig(STOCK, number) as rig, pytest.raises(VenueError, match="set QUORUM_VENUE_IB_KEY"):
+        rig.venue.access()
+
+
+def test_shares_can_be_sold_short_but_not_post_only() -> None:
+    with ib_rig(STOCK) as rig:
+        assert [(each.kind, each.multiplier, each.has_reduce_only) for each in rig.venue.markets()] == [
+            ("margin", Decimal(1), False)
+        ]
+        rig.place(rig.order("sell"))
+        holdings = rig.venue.holdings()
+        assert (holdings.positions, holdings.balances) == ({rig.instrument: Decimal(-2)}, {"USD": Decimal(1_009_990)})
+        assert rig.refusal(rig.order(limit=4900, time_in_force="post_only")) == "invalid"
+
+
+def test_another_program_can_trade_through_plain_ib_async() -> None:
+    async def trade(port: int) -> list[float]:
+        ib, spy = IB(), Stock("SPY", "SMART", "USD")
+        await ib.connectAsync(port=port, timeout=120, account=Gateway.key, raiseSyncErrors=True)
+        await ib.qualifyContractsAsync(spy)
+        ib.placeOrder(spy, LimitOrder("BUY", 3, 5001, account=Gateway.key))
+        fills = await ib.reqExecutionsAsync()
+        ib.disconnect()
+        return [each.execution.shares for each in fills]
+
+    engine = engine_of(STOCK)
+    with Gateway(engine, Faults(engine)).serve() as url:
+        assert asyncio.run(trade(int(url.rpartition(":")[2]))) == [3]

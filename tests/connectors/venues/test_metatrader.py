@@ -1,0 +1,93 @@
+"""What is peculiar to MetaTrader, and the example bridge in front of a simulated terminal."""
+
+from __future__ import annotations
+
+import runpy
+import time
+from argparse import Namespace
+from collections import namedtuple
+from collections.abc import Iterator
+from datetime import UTC
+from threading import Thread
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from quorum.connectors.testvenue.metatrader import FUNCTIONS, LOGIN
+from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.metatrader import MetaTraderVenue
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import VenueError
+from tests.architecture.tree import ROOT
+from tests.connectors.venues.rig import CFD, Rig, account_at, metatrader_rig
+
+
+@pytest.fixture
+def rig() -> Iterator[Rig]:
+    with metatrader_rig(CFD) as rig:
+        yield rig
+
+
+def test_a_hedging_account_is_refused(rig: Rig) -> None:
+    assert rig.venue.access().problems == ()
+    rig.dialect.margin_mode = 2
+    assert "netting" in rig.venue.access().problems[0]
+
+
+def test_an_order_is_found_after_the_broker_overwrites_its_comment(rig: Rig) -> None:
+    order = rig.order(limit=4900)
+    rig.place(order)
+    rig.dialect.labels[1]["comment"] = "expired [2023.11.15]"
+    assert rig.state(order) == ("open", 0)
+
+
+def test_prices_that_the_market_has_reached(rig: Rig) -> None:
+    assert rig.refusal(rig.order("sell", stop=5000)) == "would_trigger"
+    assert rig.refusal(rig.order(limit=5001, time_in_force="post_only")) == "would_take"
+    assert rig.refusal(rig.order(limit=5000, time_in_force="ioc")) == "invalid"
+    assert rig.place(rig.order(limit=5001, time_in_force="ioc")).status == "filled"
+
+
+@pytest.mark.parametrize("retcode", [10011, 10012, 10031, 10009])
+def test_an_answer_without_a_ticket_or_a_clear_refusal_is_unknown(rig: Rig, retcode: int) -> None:
+    rig.dialect.order_send = lambda _: {"retcode": retcode, "comment": "", "order": 0}
+    with pytest.raises(VenueError, match=str(retcode)):
+        rig.venue.place([rig.order()])
+
+
+def as_tuples(value: Any) -> Any:
+    if isinstance(value, dict):
+        return namedtuple("Row", value)(**value)  # noqa: PYI024
+    return tuple(map(as_tuples, value)) if isinstance(value, list) else value
+
+
+def test_the_example_bridge_trades_and_checks_token_account_zone_and_deadline(rig: Rig) -> None:
+    rig.engine.clock = time.time_ns
+    example = runpy.run_path(str(ROOT / "examples/metatrader_bridge.py"))
+    mt5 = SimpleNamespace(**{f: lambda *given, f=f: as_tuples(getattr(rig.dialect, f)(*given)) for f in FUNCTIONS})
+    assert example["call"](mt5, LOGIN, "order_send", {"args": [], "send_by_ms": 0})[0] == 410
+    assert example["call"](mt5, LOGIN, "login", {"args": []})[0] == 404
+    options = Namespace(login=LOGIN, zone=UTC, plus_hours=2, port=0)
+    with example["bridge"](mt5, "right", options) as server:
+        server.RequestHandlerClass.timeout = None
+        Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        url, instruments = f"http://127.0.0.1:{server.server_port}", [Instrument(id=rig.instrument)]
+        rig.venue, stranger = (
+            MetaTraderVenue(account_at(), instruments, Credentials(key), url) for key in ("right", "x")
+        )
+        order = rig.order(send_by=time.time_ns() + NS_PER_DAY)
+        try:
+            rig.place(order)
+            assert rig.state(order) == ("filled", 2)
+            with pytest.raises(VenueError, match="wrong token"):
+                stranger.holdings()
+            options.plus_hours = 3
+            with pytest.raises(VenueError, match="--zone"):
+                rig.venue.quote(rig.instrument)
+            options.login = 1
+            with pytest.raises(VenueError, match="not connected to account 1"):
+                rig.venue.find(order)
+        finally:
+            server.shutdown()

@@ -49,7 +49,9 @@ def on_open_orders(state: State, listing: Sequence[OrderReport]) -> None:
                 placed.find_at = 0
     for listed in listing:
         line = state.lines[listed.instrument]
-        ours = line.known(listed.id)
+        # A MetaTrader broker may overwrite the comment that holds the client id.
+        by_number = (each for each in line.live.values() if not listed.id and listed.venue_order in each.venue_orders)
+        ours = line.known(listed.id) or next(by_number, None)
         if ours and ours.status != "ended":
             _see(state, line, ours, listed)
         else:

@@ -17,10 +17,10 @@ STEP_S = 1.0
 
 
 def simulate(
-    exchange: Annotated[str, Argument(help="ccxt's id of the exchange to imitate, such as binanceusdm.")] = "binance",
+    exchange: Annotated[str, Argument(help="binance, binanceusdm, kraken, coinbase, ib or metatrader.")] = "binance",
     port: Annotated[int, Option(min=0, max=65_535, help="Port on 127.0.0.1; 0 picks a free one.")] = 8700,
     market: Annotated[
-        list[str] | None, Option(metavar="SYMBOL=PRICE", help="A market and its first price. Default: BTC at 50000.")
+        list[str] | None, Option(metavar="SYMBOL=PRICE", help="A market and its first price: ETH/USD=3000.")
     ] = None,
     balance: Annotated[
         list[str] | None, Option(metavar="CURRENCY=AMOUNT", help="Default: 10000 of each quote currency.")
@@ -35,7 +35,7 @@ def simulate(
     volatility_pct: Annotated[float, Option(min=0, max=1000, help="Per day. At 0, only you move the price.")] = 3.0,
     seed: Annotated[int, Option(help="Seed of the prices and the faults.")] = 0,
 ) -> None:
-    """Run a local exchange with play money that ccxt can trade on, until you press Ctrl-C.
+    """Run a local exchange with play money that ccxt or ib_async can trade on, until you press Ctrl-C.
 
     It matches orders, keeps balances, checks signatures and fails on request. --market, --balance and --fault may be
     repeated. docs/test-venue.md lists the faults and shows how to connect a bot.
@@ -44,6 +44,7 @@ def simulate(
     """
     from quorum.connectors.testvenue.server import serve
     from quorum.connectors.testvenue.simulation import Simulation
+    from quorum.connectors.testvenue.tws import Gateway
 
     if not fee_bps + volatility_pct >= 0:
         raise VenueError("--fee-bps and --volatility-pct must be numbers")
@@ -59,14 +60,18 @@ def simulate(
     )
     with ExitStack() as stack:
         try:
-            url = stack.enter_context(serve(simulation.answer, port))
+            if isinstance(simulation.dialect, Gateway):  # TWS does not speak HTTP
+                url = stack.enter_context(simulation.dialect.serve(port))
+                control = stack.enter_context(serve(simulation.answer))
+            else:
+                url = control = stack.enter_context(serve(simulation.answer, port))
         except OSError as error:
             raise VenueError(f"cannot listen on port {port}: {error.strerror}; choose another --port") from None
         typer.echo(f"Simulating {exchange} at {url}")
-        typer.echo(f"API key {simulation.dialect.key}, secret {simulation.dialect.secret}")
+        typer.echo(f"API key {simulation.dialect.key}, secret {simulation.dialect.secret or 'none'}")
         for symbol, rules in simulation.markets.items():
             typer.echo(f"{symbol}: lot size {rules.lot_size:f}, tick size {rules.tick_size:f}")
-        typer.echo(f"Orders, trades and balances: {url}/control/ledger")
+        typer.echo(f"Orders, trades and balances: {control}/control/ledger")
         while True:
             time.sleep(STEP_S)
             simulation.step(STEP_S)

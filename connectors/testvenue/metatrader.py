@@ -45,6 +45,7 @@ FUNCTIONS: dict[str, Call] = {
 class MetaTrader(Dialect):
     """A bridge and its terminal. `key` is the token."""
 
+    secret = ""
     margin_mode = 0
 
     def __init__(self, engine: Engine, faults: Faults) -> None:

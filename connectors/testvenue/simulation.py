@@ -16,18 +16,28 @@ from msgspec import Meta, Struct
 from quorum.connectors.testvenue.account import UNIT
 from quorum.connectors.testvenue.binance.futures import BinanceFutures
 from quorum.connectors.testvenue.binance.spot import BinanceSpot
+from quorum.connectors.testvenue.coinbase import Coinbase
 from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.testvenue.faults import DEFAULT_S, FAULTS, Call, Fault, Faults
+from quorum.connectors.testvenue.kraken import Kraken
+from quorum.connectors.testvenue.metatrader import MetaTrader
 from quorum.connectors.testvenue.server import Dialect, Request, Response
+from quorum.connectors.testvenue.tws import Gateway
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Market
 
-DIALECTS: dict[str, tuple[type[Dialect], str]] = {
+DIALECTS: dict[str, tuple[type[Dialect | Gateway], str]] = {
     "binance": (BinanceSpot, "BTC/USDT"),
     "binanceusdm": (BinanceFutures, "BTC/USDT:USDT"),
+    "kraken": (Kraken, "BTC/USD"),
+    "coinbase": (Coinbase, "BTC/USD"),
+    "ib": (Gateway, "SPY"),
+    "metatrader": (MetaTrader, "XAUUSD:100"),
 }
-"""By ccxt's id: the wire format, and its default symbol."""
+"""By ccxt's id or the kind of account: the wire format, and its default symbol."""
+BROKERS = {"ib": Decimal(1), "metatrader": Decimal("0.01")}
+"""The lot size at each venue that is not a crypto exchange."""
 FUNDING_NS = NS_PER_DAY // 3
 FUNDING_RATE = Decimal("0.0001")
 MIN_PRICE, MAX_PRICE = Decimal("0.000001"), Decimal(10_000_000)
@@ -70,12 +80,14 @@ class Simulation:
         if exchange not in DIALECTS:
             raise VenueError(f"exchange {exchange}: not simulated; choose one of {', '.join(DIALECTS)}")
         wire, example = DIALECTS[exchange]
-        prices = prices or {example: Decimal(50_000)}
+        prices = prices or {example: Decimal(500 if exchange in BROKERS else 50_000)}
         markets = [_market(exchange, symbol, price, fee_bps) for symbol, price in prices.items()]
         balances = {**{market.quote: Decimal(10_000) for market in markets}, **balances}
         traded = {currency for market in markets for currency in (market.base, market.quote)}
         if fee_in not in {"quote", "received", *balances} - traded:
             raise VenueError(f"fees in {fee_in}: use quote, received, or a currency with a balance and no market")
+        if fee_in != "quote" and not exchange.startswith("binance"):
+            raise VenueError(f"fees in {fee_in}: {exchange} charges them in the quote currency; leave the option out")
         for fault, rate in fault_rates.items():
             if fault not in FAULTS or not 0 <= rate <= 1:
                 raise VenueError(f"fault {fault}={rate}: give a rate from 0 to 1 for one of {', '.join(FAULTS)}")
@@ -105,7 +117,7 @@ class Simulation:
         """Answer a request to the exchange or to `/control`."""
         if "origin" in request.headers:
             return Response(403, {"error": "web pages may not use the test venue"})
-        if not request.path.startswith("/control"):
+        if isinstance(self.dialect, Dialect) and not request.path.startswith("/control"):
             return self.dialect.answer(request)
         try:
             with self.engine.lock:
@@ -154,6 +166,8 @@ class Simulation:
 
 def _market(exchange: str, symbol: str, price: Decimal, fee_bps: Decimal) -> Market:
     """Return a market whose increments suit its price: 0.01 and 0.00001 at 50,000, as for BTC/USDT on Binance."""
+    if exchange in BROKERS:
+        return _contract(exchange, symbol, price, fee_bps)
     example = DIALECTS[exchange][1]
     is_spot = ":" not in example
     found = re.fullmatch(r"([A-Z0-9]+)/([A-Z]+)" + ("" if is_spot else r":\2"), symbol)
@@ -171,4 +185,22 @@ def _market(exchange: str, symbol: str, price: Decimal, fee_bps: Decimal) -> Mar
         taker_bps=fee_bps,
         has_oco=is_spot,
         has_reduce_only=not is_spot,
+    )
+
+
+def _contract(broker: str, symbol: str, price: Decimal, fee_bps: Decimal) -> Market:
+    """Return a broker's market in dollars: a stock, or a future if the symbol ends in a multiplier."""
+    found = re.fullmatch(r"([A-Z0-9]+)(?::([1-9][0-9]{0,5}))?", symbol)
+    if found is None:
+        raise VenueError(f"symbol {symbol}: {broker} needs one like SPY, or like ES:50 with a multiplier")
+    return Market(
+        instrument=f"{found[1]}@{broker}",
+        kind="future" if found[2] else "margin",
+        base=found[1],
+        quote="USD",
+        lot_size=BROKERS[broker],
+        tick_size=max(UNIT, Decimal(10) ** min(-2, price.adjusted() - 4)),
+        multiplier=Decimal(found[2] or 1),
+        maker_bps=fee_bps,
+        taker_bps=fee_bps,
     )

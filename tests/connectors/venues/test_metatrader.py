@@ -8,6 +8,7 @@ from argparse import Namespace
 from collections import namedtuple
 from collections.abc import Iterator
 from datetime import UTC
+from decimal import Decimal
 from threading import Thread
 from types import SimpleNamespace
 from typing import Any
@@ -20,8 +21,10 @@ from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
+from quorum.schemas.events.placements import DifferenceFound
 from tests.architecture.tree import ROOT
 from tests.connectors.venues.rig import CFD, Rig, account_at, metatrader_rig
+from tests.executor.world import World
 
 
 @pytest.fixture
@@ -41,6 +44,15 @@ def test_an_order_is_found_after_the_broker_overwrites_its_comment(rig: Rig) -> 
     rig.place(order)
     rig.dialect.labels[1]["comment"] = "expired [2023.11.15]"
     assert rig.state(order) == ("open", 0)
+
+
+def test_a_stop_without_its_comment_is_not_taken_for_someone_elses(rig: Rig) -> None:
+    world = World(rig.engine, rig.venue, rig.wait)
+    world.want("long", max_quantity=Decimal(2), stop_price=4900.0)
+    world.run(3)
+    rig.dialect.labels[2]["comment"] = ""
+    world.run(180, 60)
+    assert (world.written(DifferenceFound), list(rig.engine.resting)) == ([], [2])
 
 
 def test_prices_that_the_market_has_reached(rig: Rig) -> None:

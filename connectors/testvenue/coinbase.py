@@ -15,6 +15,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from quorum.connectors.testvenue.account import ZERO, Order
+from quorum.connectors.testvenue.candles import candles
 from quorum.connectors.testvenue.engine import RejectedError, Rule
 from quorum.connectors.testvenue.faults import Symptom
 from quorum.connectors.testvenue.server import Dialect, Request, Response, ResponseError, Route
@@ -42,6 +43,7 @@ FAILURES: dict[Rule | Symptom, tuple[str, str]] = {
     "would_take": ("INVALID_LIMIT_PRICE_POST_ONLY", "INVALID_LIMIT_PRICE_POST_ONLY"),
     "funds": ("INSUFFICIENT_FUND", "INSUFFICIENT_FUND"),
 }
+MINUTES = {"ONE_MINUTE": 1, "FIVE_MINUTE": 5, "FIFTEEN_MINUTE": 15, "ONE_HOUR": 60, "ONE_DAY": 1440}
 OUTAGES = {"error": (500, "INTERNAL"), "rate_limit": (429, "rate_limit_exceeded"), "maintenance": (503, "UNAVAILABLE")}
 
 
@@ -55,6 +57,7 @@ class Coinbase(Dialect):
             "GET /market/products": ("public", self._products),
             "GET /market/product_book": ("public", self._book),
             **{f"GET /market/products/{_product(each)}/ticker": ("public", self._ticker) for each in self._markets},
+            **{f"GET /market/products/{_product(each)}/candles": ("public", self._candles) for each in self._markets},
             "GET /key_permissions": ("account", self._key),
             "GET /transaction_summary": ("account", self._fees),
             "GET /accounts": ("account", self._accounts),
@@ -156,6 +159,16 @@ class Coinbase(Dialect):
             for each in prints[: int(params.get("limit", PAGE))]
         ]
         return {"trades": trades, "best_bid": quote.bid, "best_ask": quote.ask}
+
+    def _candles(self, request: Request) -> object:
+        market, params = self._market(request.path.split("/")[-2]), request.params
+        names = ("start", "open", "high", "low", "close", "volume")
+        rows = [
+            dict(zip(names, (str(bar.start_s), *bar.prices, bar.volume), strict=True))
+            for bar in candles(self.engine.tape[market.instrument], MINUTES[params["granularity"]] * 60)
+            if int(params["start"]) <= bar.start_s <= int(params["end"])
+        ]
+        return {"candles": rows[::-1]}
 
     def _key(self, _: Request) -> object:
         return {"can_view": True, "can_trade": True, "can_transfer": self.engine.can_withdraw}

@@ -11,6 +11,7 @@ from typing import Any
 from uuid import UUID
 
 from quorum.connectors.testvenue.account import ZERO, Order
+from quorum.connectors.testvenue.candles import candles
 from quorum.connectors.testvenue.engine import Rule
 from quorum.connectors.testvenue.faults import Symptom
 from quorum.connectors.testvenue.server import Dialect, Request, Response, ResponseError, Route
@@ -52,6 +53,7 @@ class Kraken(Dialect):
             "Ticker": ("public", self._ticker),
             "Depth": ("public", self._depth),
             "Trades": ("public", self._tape),
+            "OHLC": ("public", self._candles),
             "GetApiKeyInfo": ("account", self._key),
             "BalanceEx": ("account", self._balances),
             "TradeVolume": ("account", self._fees),
@@ -123,6 +125,15 @@ class Kraken(Dialect):
         prints = prints[:count] if since else prints[-count:]
         rows = [[each.price, each.quantity, each.at / NS_PER_S, "s", "m", "", each.number] for each in prints]
         return {_pair(market): rows, "last": str(prints[-1].at if prints else since)}
+
+    def _candles(self, request: Request) -> object:
+        market, since_s = self._market(request), int(request.params.get("since", 0))
+        rows = [
+            [bar.start_s, *bar.prices, bar.turnover / bar.volume, bar.volume, bar.trades]
+            for bar in candles(self.engine.tape[market.instrument], int(request.params.get("interval", 1)) * 60)
+            if bar.start_s > since_s
+        ]
+        return {_pair(market): rows[-720:], "last": rows[-2][0] if len(rows) > 1 else since_s}
 
     def _key(self, _: Request) -> object:
         granted = PERMISSIONS + ["withdraw-funds"] * self.engine.can_withdraw

@@ -35,7 +35,7 @@ def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
 @pytest.fixture
 def world(rig: Rig) -> Iterator[World]:
     """Yield a reconciled world. After the test, a new executor reconciles twice, and book and venue must be equal."""
-    world = World(rig.engine, rig.venue, rig.wait, risk={"max_order_delay_s": 200})
+    world = World(rig.engine, rig.venue, rig.wait, risk={"max_order_delay_s": 250})
     world.run(1)
     yield world
     world.restart()
@@ -107,7 +107,7 @@ def test_an_order_refused_as_a_duplicate_is_looked_up(rig: Rig, world: World, mo
 def test_a_lost_entry_is_not_sent_again_once_it_is_stale(rig: Rig, world: World) -> None:
     rig.faults.inject("lost_before", "place")
     buy(world)
-    world.advance(200)
+    world.advance(250)
     outwait(world)
     assert (len(world.written(OrderExpired)), rig.engine.orders) == (1, {})
 

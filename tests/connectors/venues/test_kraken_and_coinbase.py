@@ -74,6 +74,8 @@ def test_ccxts_unified_methods_work_for_other_programs(name: str) -> None:
         exchange.number = float
         assert "BTC" in exchange.fetch_currencies()
         assert exchange.fetch_ticker("BTC/USD")["bid"] == exchange.fetch_trades("BTC/USD")[-1]["price"] == 5000
+        rig.move(4990)
+        assert exchange.fetch_ohlcv("BTC/USD")[-1][1:5] == [5000, 5000, 4990, 4990]
         number = exchange.create_order("BTC/USD", "market", "buy", 1, 5001)["id"]
         assert exchange.fetch_order(number)["filled"] == exchange.fetch_my_trades("BTC/USD")[0]["amount"]
 

@@ -18,6 +18,8 @@ from quorum.schemas.book.book import Book
 
 NEVER = 2**63 - 1
 """A time that is never reached."""
+MAX_ANSWERS = 10_000
+"""Maximum number of answers to one journal entry. More than this means that agents answer each other in a loop."""
 
 
 class State(msgspec.Struct, kw_only=True):
@@ -125,6 +127,9 @@ class Agent(Generic[S]):
         self.book = book
         self.state = state
         self.index_of = {instrument.id: i for i, instrument in enumerate(book.instruments)}
+        self.listings = book.listings
+        self.lead_of = {name: self.listings[i][0] for name, i in self.index_of.items()}
+        """Index of the instrument whose signal trades this one: its own, unless it is routed."""
         self._book_name = book.name
         self._author = f"{book.name}/{self.name}"
         self._cause = ""

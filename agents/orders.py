@@ -8,18 +8,18 @@ pauses the book or changes its limits, or another side is called for.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from itertools import islice
 
 import msgspec
-import numpy as np
 
-from quorum.agents.agent import Agent, Handler, Moves, State
+from quorum.agents.agent import Handler
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.rules.money import ZERO, add, magnitude, negative, plain, subtract
-from quorum.agents.rules.order import DONE, MAX_ATTEMPTS, PROTECTIVE, SIGN, TRANSITIONS, Levels, Order
+from quorum.agents.rules.money import ZERO, add, magnitude, negative, plain
+from quorum.agents.rules.order import DONE, MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, TRANSITIONS, Levels, Order
 from quorum.agents.rules.sizing import limits_with
+from quorum.agents.working import WorkingOrders
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -43,29 +43,17 @@ from quorum.schemas.events.operations import AlertRaised
 _ORDER_TYPE: dict[OrderRole, OrderType] = {"entry": "market", "exit": "market", "stop": "stop", "target": "take_profit"}
 MAX_DONE = 256
 """Number of finished orders that are remembered, for late events."""
-_OTHER: dict[Side, Side] = {"buy": "sell", "sell": "buy"}
 
 
-class OrdersState(State, kw_only=True):
-    """Orders by id: working orders, and the latest finished ones, oldest first."""
-
-    working: dict[str, Order]
-    done: dict[str, Order]
-    heading: np.ndarray
-    """int64[instruments]: side (1 long, -1 short, 0 flat) that the book will be on once its working orders are done."""
-
-
-class Orders(Agent[OrdersState]):
+class Orders(WorkingOrders):
     """Requests, tracks, protects and cancels orders."""
 
     name = "orders"
-    by_instrument = ("heading",)
 
     def __init__(self, book: Book, portfolio: Portfolio) -> None:
         """`portfolio` provides the positions."""
-        super().__init__(book, OrdersState(working={}, done={}, heading=np.zeros(len(book.instruments), np.int64)))
+        super().__init__(book, portfolio)
         self._start()
-        self._portfolio = portfolio
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for approvals, venue events, and everything that blocks new risk."""
@@ -87,10 +75,6 @@ class Orders(Agent[OrdersState]):
     def _start(self) -> None:
         self._done = self.state.done = OrderedDict(self.state.done)  # a dict pops its oldest key slowly
 
-    def _moved(self, saved: OrdersState, moves: Moves) -> OrdersState:
-        saved.working, saved.done = moves.indexed(saved.working), moves.indexed(saved.done)
-        return super()._moved(saved, moves)
-
     def _restored(self) -> None:
         self._start()
 
@@ -105,75 +89,35 @@ class Orders(Agent[OrdersState]):
                     for role, levels in order.protection.items()
                 }
 
-    # Positions that working orders lead to
-
-    def under_way(self, index: int) -> Iterator[Order]:
-        """Yield the working entries and exits of an instrument."""
-        return (order for order in self.state.working.values() if order.index == index and order.role not in PROTECTIVE)
-
-    def _turn(self, index: int, held: Decimal) -> None:
-        """Update `heading` from the position held and the working orders."""
-        heading = (held > ZERO) - (held < ZERO)
-        for order in self.under_way(index):
-            if order.role == "exit":
-                heading = 0
-        for order in self.under_way(index):
-            if order.role == "entry" and not order.canceling:
-                heading = SIGN[order.side]
-        self.state.heading[index] = heading
-
-    def open_on(self, index: int, side: int) -> Decimal:
-        """Return the quantity that the book holds on a side, plus what working entries may still add."""
-        held = self._portfolio.quantity(index)
-        quantity = max(held if side > 0 else negative(held), ZERO)
-        for order in self.under_way(index):
-            if order.role == "entry" and SIGN[order.side] == side:
-                quantity = add(quantity, order.left)
-        return quantity
-
-    def most(self, index: int) -> Decimal:
-        """Return the largest position, on either side, that holdings and working orders may lead to."""
-        return max(self.open_on(index, 1), self.open_on(index, -1))
-
-    def at_stake(self, index: int, side: int) -> Decimal:
-        """Return the part of `open_on` that no working exit closes."""
-        quantity = self.open_on(index, side)
-        for order in self.under_way(index):
-            if order.role == "exit" and SIGN[order.side] == -side:
-                quantity = subtract(quantity, order.left)
-        return quantity
-
-    def side_protected_by(self, order_id: str) -> int:
-        """Return the side of the positions that a stop or a target closes; 0 for any other order."""
-        order = self.known(order_id)
-        return -SIGN[order.side] if order is not None and order.role in PROTECTIVE else 0
-
-    def known(self, order_id: str) -> Order | None:
-        """Return a working or recently finished order, or None."""
-        return self.state.working.get(order_id) or self.state.done.get(order_id)
-
     # Requests
 
     def on_trade_approved(self, event: TradeApproved) -> list[Event]:
         """Request an exit and cancel entries on the side that it closes, or request an entry with stop and target."""
+        if not event.reduce_only:
+            return self._enter(event, event)
         index = self.index_of[event.instrument]
+        order = Order(index=index, role="exit", side=event.side, quantity=event.quantity, approval=event.id)
+        answers = self.cancel_entries(event, "another side is called for", index, OTHER[event.side])
+        return [*answers, self._request(event, order)]
+
+    def _enter(self, cause: Event, terms: TradeApproved, part_of: Decimal = ZERO) -> list[Event]:
+        """Request a stop, a target and their entry."""
         order = Order(
-            index=index,
-            role="exit" if event.reduce_only else "entry",
-            side=event.side,
-            quantity=event.quantity,
-            approval=event.id,
+            index=self.index_of[terms.instrument],
+            role="entry",
+            side=terms.side,
+            quantity=terms.quantity,
+            approval=terms.id,
+            part_of=part_of,
+            post_only=terms.limit_price is not None and self.book.execution.style in ("post_only", "chase"),
         )
-        if event.reduce_only:
-            answers = self.cancel_entries(event, "another side is called for", index, _OTHER[event.side])
-            return [*answers, self._request(event, order)]
         levels: tuple[tuple[OrderRole, Levels], ...] = (
-            ("stop", Levels(event.stop_price, event.stop_distance)),
-            ("target", Levels(event.target_price, event.target_distance)),
+            ("stop", Levels(terms.stop_price, terms.stop_distance)),
+            ("target", Levels(terms.target_price, terms.target_distance)),
         )
         order.protection = {role: at for role, at in levels if at.price is not None or at.distance is not None}
-        entry = self._request(event, order, approval=event)
-        return [*self._protect(event, entry.id, order), entry]  # stop first: no reader sees an unprotected entry
+        entry = self._request(cause, order, approval=terms)
+        return [*self._protect(cause, entry.id, order), entry]  # stop first: no reader sees an unprotected entry
 
     def _protect(self, cause: Event, entry_id: str, entry: Order) -> list[Event]:
         """Request the stop and the target of an entry, except those that are working and not being canceled."""
@@ -189,7 +133,7 @@ class Orders(Agent[OrdersState]):
                 order = Order(
                     index=entry.index,
                     role=role,
-                    side=_OTHER[entry.side],
+                    side=OTHER[entry.side],
                     quantity=entry.quantity,
                     approval=entry.approval,
                     protects=entry_id,
@@ -222,6 +166,7 @@ class Orders(Agent[OrdersState]):
             reduce_only=role != "entry",
             place_by=approval.place_by if approval else 0,
             expires_at=approval.expires_at if approval else 0,
+            post_only=order.post_only,
         )
         request = self.derive(draft, cause)
         self.state.working[request.id] = order
@@ -278,8 +223,17 @@ class Orders(Agent[OrdersState]):
             and order.role in PROTECTIVE
             and not order.canceling
             and order.protects not in working
-            and sign != -SIGN[order.side]
+            and (sign != -SIGN[order.side] or self._is_unfilled_child(order.protects))
         ]
+
+    def _is_unfilled_child(self, entry_id: str) -> bool:
+        entry = self.known(entry_id)
+        return bool(entry and entry.part_of and not entry.filled)
+
+    def _is_closed_child(self, entry_id: str) -> bool:
+        """Return whether a child has ended and holds nothing any more, although its siblings may."""
+        entry = self.state.done.get(entry_id)
+        return bool(entry and entry.part_of and entry.closed >= entry.filled)
 
     def _cancel(self, cause: Event, order_id: str, order: Order, reason: str) -> Event:
         order.canceling = True
@@ -299,6 +253,8 @@ class Orders(Agent[OrdersState]):
             return None
         if type(event) is OrderFilled:
             order.filled = add(order.filled, event.quantity)
+            if entry := self.known(order.protects):
+                entry.closed = add(entry.closed, event.quantity)
             if order.filled >= order.quantity:
                 status = "filled"
         order.status = status
@@ -347,7 +303,7 @@ class Orders(Agent[OrdersState]):
         self._turn(index, held)
         if order.role == "entry":
             return self._cancel_idle(event, index, held)
-        if order.canceling or held * SIGN[order.side] >= ZERO:
+        if order.canceling or held * SIGN[order.side] >= ZERO or self._is_closed_child(order.protects):
             return []
         entry = self.known(order.protects)
         answers = self._close_again(event, order) if entry is None else self._protect(event, order.protects, entry)
@@ -383,7 +339,7 @@ class Orders(Agent[OrdersState]):
         if order is not None and order.role == "entry" and event.quantity:
             answers = self._protect(event, event.order, order)
         elif order is not None and order.protects in self.state.working:
-            answers = self.cancel_entries(event, f"its {order.role} has traded", index, _OTHER[order.side])
+            answers = self.cancel_entries(event, f"its {order.role} has traded", index, OTHER[order.side])
         return [*answers, *self._cancel_idle(event, index, event.quantity)]
 
 

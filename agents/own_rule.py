@@ -104,7 +104,7 @@ class OwnRule(Agent[OwnRuleState]):
         alerts: list[Event] = []
         for k, (reason, shown) in {k: (reason, shown) for k, reason, shown in self.ahead.changes()}.items():
             wanted = self.ahead.wanted(k)
-            if wanted.position < 0.0 and not self.book.instruments[k].shortable:
+            if wanted.position < 0.0 and not any(self.book.instruments[i].shortable for i in self.listings[k]):
                 state.sides[k] = -1  # no stop or target would ever end it
                 turns.append(self._end(event, k, "it wanted short, but the instrument is not shortable"))
             elif side_of(wanted.position) != state.sides[k]:
@@ -127,14 +127,14 @@ class OwnRule(Agent[OwnRuleState]):
 
     def on_position_changed(self, event: PositionChanged) -> Iterable[Event]:
         """End a position that its stop or target has closed."""
-        k, side = self.index_of[event.instrument], self._orders.side_protected_by(event.order)
+        k, side = self.lead_of[event.instrument], self._orders.side_protected_by(event.order)
         if event.quantity or not side or side != self.state.sides[k]:
             return ()
         return (self._end(event, k, "its stop or target has closed the position"),)
 
     def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
         """End a position whose entry will not be proposed again."""
-        k = self.index_of[event.instrument]
+        k = self.lead_of[event.instrument]
         if not self.state.sides[k] or event.request or proposed_again(event.reason) is not When.NEW_GROUNDS:
             return ()
         return (self._end(event, k, f"its entry was rejected: {event.reason}"),)

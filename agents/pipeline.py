@@ -6,6 +6,7 @@
     bars and ticks ─▶ rule ─ PositionWanted ─▶ strategy            (if the book names a strategy file)
     PositionPredicted ─▶ model ─ PositionWanted ─▶ strategy        (if that file has a @model)
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
+    ClockTicked, the end of an order ─▶ orders ─ OrderRequested    (the next child, if entries are not market orders)
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
     FundingPaid, PositionAdjusted ─▶ portfolio ─ PositionChanged
@@ -19,16 +20,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorum.agents.agent import Agent, Handler
+from quorum.agents.agent import MAX_ANSWERS, Agent, Handler
 from quorum.agents.analysts import Analysts
 from quorum.agents.authority import Authority
 from quorum.agents.breakers import Breakers
 from quorum.agents.bulk.desk import BulkDesk
 from quorum.agents.consensus import Consensus
+from quorum.agents.entries.agent import ScheduledOrders
+from quorum.agents.entries.routing import Router
 from quorum.agents.factcheck import Factcheck
 from quorum.agents.features import RETURN, Features
 from quorum.agents.frame import Frame
-from quorum.agents.orders import Orders
 from quorum.agents.outcomes import Outcomes
 from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.own_rule import OwnRule
@@ -49,9 +51,6 @@ from quorum.schemas.events.control import Command
 from quorum.schemas.events.execution import Booking, OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
 
-MAX_ANSWERS = 10_000
-"""Maximum number of answers to one journal entry. More than this means that agents answer each other in a loop."""
-
 
 class Desk(BulkDesk):
     """All agents of one book, as one deterministic state machine."""
@@ -61,7 +60,7 @@ class Desk(BulkDesk):
         self.book = book
         self.features = Features(book)
         self.portfolio = Portfolio(book, self.features)
-        self.orders = Orders(book, self.portfolio)
+        self.orders: ScheduledOrders = ScheduledOrders(book, self.portfolio, self.features, lambda: sizer.limits)
         self.breakers = Breakers(book, self.portfolio, self.orders)
         code = book.strategy.rule
         model = ModelRule(book, file, self.features, self.orders) if (file := model_of(book)) else None
@@ -72,13 +71,16 @@ class Desk(BulkDesk):
         self.authority = Authority(book)
         checks = book.risk.code
         own_risk = OwnRisk(book, checks, runtime, self.portfolio, self.orders, self.breakers) if checks else None
-        risk = Risk(book, Sizer(book, self.features, self.portfolio, self.breakers, self.orders, own_risk), self.orders)
+        sizer: Sizer = Sizer(book, self.features, self.portfolio, self.breakers, self.orders, own_risk)
+        router = Router(book, self.features, sizer, self.strategy, self.orders)
+        risk = Risk(book, sizer, self.orders, router)
         self.agents: tuple[Agent[Any], ...] = (
             self.authority,
             self.features,
             Factcheck(book, self.features),
             self.analysts,
             self.breakers,  # before consensus: at one tick, a breaker resets before it trips again
+            *([router] if book.execution.route else []),  # before the signals: a newer one overrules its proposal
             *([Screen(book)] if book.analysts.screen else []),
             Consensus(book),
             *([self.rule] if self.rule else []),
@@ -120,7 +122,8 @@ class Desk(BulkDesk):
                 return self.follow(self.breakers.on_forgotten_fill(event))
             seen.add(event)
         refused = self.authority.refuse(event) if isinstance(event, Command) else None
-        return self.follow(self.handle(event) if refused is None else [refused])
+        emitted = self.follow(self.handle(event) if refused is None else [refused])
+        return emitted + self.follow(self.orders.advance(event)) if self.orders.state.schedules else emitted
 
     def answer_row(self, event: Event, k: int, bits: int, equity: float) -> list[Event]:
         """Let the agents answer a market event of the `k`-th instrument, and return all events that follow.

@@ -164,7 +164,9 @@ def bars_needed_by(desk: Desk, now: int) -> int:
 
 def held_by(desk: Desk) -> dict[str, Held]:
     """Return a desk's positions and numbers of working orders, by instrument."""
-    orders = [order.index for order in desk.orders.state.working.values()]
+    state = desk.orders.state
+    orders = [order.index for order in state.working.values()]
+    orders += [schedule.index for schedule in state.schedules.values() if schedule.child not in state.working]
     return {
         instrument: Held(desk.portfolio.quantity(k), orders.count(k))
         for k, instrument in enumerate(desk.features.instruments)

@@ -114,7 +114,8 @@ class Strategy(Agent[StrategyState]):
 
     def _restored(self) -> None:
         instruments, signals = self.book.instruments, self.state.signals
-        signals[:, SHORTABLE] = [instrument.shortable for instrument in instruments]
+        signals[:, SHORTABLE] = [any(instruments[k].shortable for k in listings) for listings in self.listings]
+        signals[[k for k, listings in enumerate(self.listings) if k != listings[0]], MANUAL] = 1  # the first trades
         signals[:, KILLED] = [self.state.is_killed or instrument.closing for instrument in instruments]
         signals[:, WANTED] = [_DIRECTION[side] for side in self._rule.state.sides] if self._rule else 0
 
@@ -128,6 +129,10 @@ class Strategy(Agent[StrategyState]):
                 state.signals[k, [BIAS, STRONG]] = bias_of(vote, self.book)
                 state.until[k] = vote.observed_at + self.bias_ttl
         state.signals[:, RETRY_AT] = 0
+        for instrument, listings in zip(before.instruments, before.listings, strict=True):
+            k = self.index_of.get(instrument.id)
+            if k is not None and len(listings) + len(self.listings[k]) > 2:  # noqa: PLR2004 # it was routed, or is now
+                state.signals[k, [ASKED, MANUAL]] = 0, k != self.listings[k][0]
         state.due = min(state.until.tolist())
 
     def handlers(self) -> Mapping[type[Event], Handler]:
@@ -156,6 +161,11 @@ class Strategy(Agent[StrategyState]):
     def propose(self, k: int, event: Event) -> Iterable[Event]:
         """Propose the trade that `event`, market data of the `k`-th instrument, calls for."""
         return self._follow(event, k)
+
+    def retry(self, k: int, cause: Event) -> Iterable[Event]:
+        """Propose a rejected entry again without waiting for the next bar, if it is still called for."""
+        self.state.signals[k, RETRY_AT] = 0
+        return self._follow(cause, k)
 
     def on_position_wanted(self, event: PositionWanted) -> tuple[Event, ...]:
         """Follow the book's own rule. In mode `advisory`, its turn allows a spent side to be entered again."""
@@ -214,7 +224,7 @@ class Strategy(Agent[StrategyState]):
         """Decide when to propose the trade again, by the reason for its rejection."""
         if event.request:
             return ()
-        k = self.index_of[event.instrument]
+        k = self.lead_of[event.instrument]
         signal, when = self.state.signals[k], proposed_again(event.reason)
         signal[ASKED] = 0
         if when is When.NEW_GROUNDS:
@@ -232,7 +242,7 @@ class Strategy(Agent[StrategyState]):
 
     def on_confirmation_requested(self, event: ConfirmationRequested) -> tuple[Event, ...]:
         """Wait for the person's answer, unless another side is called for in the meantime."""
-        k = self.index_of[event.instrument]
+        k = self.lead_of[event.instrument]
         if not event.request:
             self.state.signals[k, ASKED] = self.state.proposed[k]
         return ()
@@ -240,12 +250,12 @@ class Strategy(Agent[StrategyState]):
     def on_trade_approved(self, event: TradeApproved) -> tuple[Event, ...]:
         """Stop waiting for a confirmation."""
         if not event.reduce_only:
-            self.state.signals[self.index_of[event.instrument], ASKED] = 0
+            self.state.signals[self.lead_of[event.instrument], ASKED] = 0
         return ()
 
     def on_order_filled(self, event: OrderFilled) -> tuple[Event, ...]:
         """Mark a side as spent when its stop or target fills, unless the book was about to leave it anyway."""
-        k, side = self.index_of[event.key], self._orders.side_protected_by(event.order)
+        k, side = self.lead_of[event.key], self._orders.side_protected_by(event.order)
         if side and self._orders.state.heading.item(k) == side:
             self.state.signals[k, SPENT] = side
         return ()
@@ -253,8 +263,8 @@ class Strategy(Agent[StrategyState]):
     def on_order_rejected(self, event: OrderRejected) -> tuple[Event, ...]:
         """Pause after the venue has rejected an entry, so that it is not sent again on every bar."""
         order = self._orders.known(event.order)
-        if order is not None and order.role == "entry":
-            self._rest(order.index, self._retry_bars)
+        if order is not None and order.role == "entry" and not order.post_only:  # for those, it is routine
+            self._rest(self.listings[order.index][0], self._retry_bars)
         return ()
 
     def on_position_changed(self, event: PositionChanged) -> tuple[Event, ...]:

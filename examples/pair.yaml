@@ -133,6 +133,15 @@ breakers:                                       # block new risk, never exits or
   max_failed_votes: 20                          # questions in a row without a usable answer
   cooldown_min: 60                              # pause after a losing streak, a flash move or an outage
 
+execution:                                      # how entries are sent (docs/execution-styles.md)
+  style: market                                 # or limit, post_only, chase, twap; exits are always immediate
+  steps: 5                                      # intervals that an entry may take; twap: its slices
+  interval_s: null                              # length of a step; null: one bar
+  offset_bps: 1.0                               # distance of a limit from the last price
+  max_chase_bps: 20.0                           # how far a limit may follow the market
+  then: give_up                                 # cross: send the rest at the market once time or distance is used up
+  route: false                                  # enter a symbol that is listed on several venues at the cheapest
+
 venue:                                          # the simulated exchange
   maker_bps: 2.0                                # fee of resting orders
   taker_bps: 5.0                                # fee of orders that take liquidity
@@ -140,5 +149,6 @@ venue:                                          # the simulated exchange
   latency_ms: 100                               # each way, to the venue and back
   max_volume_pct: 10.0                          # share of a bar's volume that the book may fill; null: no limit
   stop_overrun_pct: 50.0                        # where stops fill: 0 at the trigger, 100 at the bar's worst price
+  fees: {}                                      # maker_bps and taker_bps of venues that charge others, by name
 
 operators: {}                                   # who may command the book: name and public key (quorum control key)

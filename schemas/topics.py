@@ -234,6 +234,7 @@ TOPICS: tuple[Topic, ...] = (
             decisions.BreakerTripped,
             decisions.BreakerReset,
             decisions.ConfirmationRequested,
+            decisions.ScheduleEnded,
         ),
         written_by=("desk",),
         key="book",

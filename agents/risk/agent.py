@@ -12,6 +12,7 @@ from decimal import Decimal
 import msgspec
 
 from quorum.agents.agent import NEVER, Agent, Handler, Moves, State
+from quorum.agents.entries.routing import Router
 from quorum.agents.orders import Orders
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.money import CENT, ZERO, multiply, plain, to_cent, to_tick
@@ -25,6 +26,7 @@ from quorum.agents.rules.sizing import (
     exit_approval,
     limits_with,
     passed_level,
+    patience_s,
     permitted,
 )
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
@@ -40,15 +42,11 @@ from quorum.schemas.events.control import (
     TradeWithdrawn,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
-from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS
 
 _DISPLACED = Denial("a newer proposal takes its place")
-BARS_TO_FILL = 2
-"""Minimum time for an entry to fill, in bars. On a simulated venue, an entry that arrives within a bar fills at its
-close."""
 
 
 class RiskState(State, kw_only=True):
@@ -69,10 +67,10 @@ class Risk(Agent[RiskState]):
 
     name = "risk"
 
-    def __init__(self, book: Book, sizer: Sizer, orders: Orders) -> None:
+    def __init__(self, book: Book, sizer: Sizer, orders: Orders, router: Router) -> None:
         """`orders` provides what the book holds or is about to hold."""
         super().__init__(book, RiskState(rules={}, waiting={}))
-        self._sizer, self._orders = sizer, orders
+        self._sizer, self._orders, self._router = sizer, orders, router
 
     @property
     def limits(self) -> RiskSettings:
@@ -94,7 +92,7 @@ class Risk(Agent[RiskState]):
         self._restored()
 
     def handlers(self) -> Mapping[type[Event], Handler]:
-        """Return handlers for proposals, operator commands, the clock and order requests."""
+        """Return handlers for proposals, operator commands, the clock and its own approvals."""
         return {
             TradeProposed: self.on_trade_proposed,
             TradeConfirmed: self.on_trade_confirmed,
@@ -105,7 +103,7 @@ class Risk(Agent[RiskState]):
             RulesChanged: self.on_rules_changed,
             BookChanged: self.on_book_changed,
             ClockTicked: self.on_clock_ticked,
-            OrderRequested: self.on_order_requested,
+            TradeApproved: self.on_trade_approved,
         }
 
     # Operators
@@ -171,14 +169,19 @@ class Risk(Agent[RiskState]):
         if event.request:
             return self._on_manual_proposal(event, index, price)
         answers: list[Event] = []
+        listings = self.listings[index] if self.listings[index][0] == index else (index,)
         if self.state.waiting:
-            answers = self._reject_all(event, _DISPLACED, lambda other: other.index == index and not other.manual)
+            answers = self._reject_all(event, _DISPLACED, lambda other: other.index in listings and not other.manual)
         exits = self._close(event, event, index, price)
+        for other in listings[1:]:
+            exits += self._close(event, event, other, self._sizer.price(other))
         if not wanted or self._orders.state.heading.item(index) == wanted:
             return answers + (exits or [self._reject(event, Denial(ALREADY[event.target]))])
-        sizing = self._entry(event, index, price)
+        sizing = self._routed_entry(event) if len(listings) > 1 else self._entry(event, index, price)
         if isinstance(sizing, Denial):
             return [*answers, *exits, self._reject(event, sizing)]
+        if sizing.index != index:
+            price = self._sizer.price(sizing.index)
         if self._is_large(sizing, price):
             return [*answers, *exits, self._ask(event, sizing, price)]
         return [*answers, *exits, self._approve(event, sizing)]
@@ -190,9 +193,10 @@ class Risk(Agent[RiskState]):
 
     def _close(self, cause: Event, event: TradeProposed, index: int, price: Decimal) -> list[Event]:
         """Approve the exits of a proposal."""
-        tick = self.book.instruments[index].tick_size
+        instrument = self.book.instruments[index]
+        tick = instrument.tick_size
         return [
-            self.derive(exit_approval(event, side, quantity, to_tick(price, tick)), cause)
+            self.derive(exit_approval(event, instrument.id, side, quantity, to_tick(price, tick)), cause)
             for side, quantity in self._to_close(event, index).items()
         ]
 
@@ -202,20 +206,30 @@ class Risk(Agent[RiskState]):
         denial = self._denial(event.observed_at, index, side, price) or passed_level(event, event.price, side)
         return denial or self._sizer.entry(event, index, price)
 
+    def _routed_entry(self, event: TradeProposed) -> Sizing | Denial:
+        """Return the size of the new position at the cheapest venue, or why it is denied."""
+        choice = self._router.choose(event)
+        if isinstance(choice, Denial):
+            return choice
+        index, routes = choice
+        sizing = self._entry(event, index, self._sizer.price(index))
+        return sizing if isinstance(sizing, Denial) else msgspec.structs.replace(sizing, routes=routes)
+
     def _denial(self, now: int, index: int, side: int, price: Decimal) -> Denial | None:
         """Return why no position may be opened on this side now, or None if it may."""
         if self.state.killed or self.state.paused:
             return Denial("kill switch" if self.state.killed else "paused")
         denial, most = self._sizer.obstacle(now, index, side, price), self.limits.max_orders_per_day
+        denial = denial or self._sizer.obstacle_elsewhere(index)
         if denial is None and most is not None:
             today = self.state.orders_today if now // NS_PER_DAY == self.state.day else 0
             if today >= most:
                 return Denial("too many orders", "max_orders_per_day", str(most), str(today))
         return denial
 
-    def on_order_requested(self, event: OrderRequested) -> tuple[Event, ...]:
-        """Count entries per day."""
-        if event.role == "entry":
+    def on_trade_approved(self, event: TradeApproved) -> tuple[Event, ...]:
+        """Count entries per day, each once, however many child orders it takes."""
+        if not event.reduce_only:
             day = event.observed_at // NS_PER_DAY
             self.state.orders_today = self.state.orders_today + 1 if day == self.state.day else 1
             self.state.day = day
@@ -268,11 +282,12 @@ class Risk(Agent[RiskState]):
         sizing.expires_at = event.observed_at + int(self.limits.confirm_within_s) * NS_PER_S
         if sizing.side == "sell" and sizing.limit_price:
             price = max(price, sizing.limit_price)  # it sells for no less
+        key = self.book.instruments[sizing.index].id
         request = self.emit(
             ConfirmationRequested,
             event,
-            event.instrument,
-            instrument=event.instrument,
+            key,
+            instrument=key,
             proposal=event.id,
             side=sizing.side,
             quantity=plain(sizing.quantity),
@@ -336,8 +351,8 @@ class Risk(Agent[RiskState]):
         key = self.book.instruments[sizing.index].id
         place_by = cause.observed_at + self.limits.max_order_delay_s * NS_PER_S
         rests_s = self.book.strategy.limit_expiry_s if sizing.limit_price else 0
-        patience_s = max(self.limits.max_price_age_s, BARS_TO_FILL * self.book.features.bar_s, rests_s)
-        expires_at = self._sizer.priced_at(sizing.index) + patience_s * NS_PER_S
+        lasts_s = max(patience_s(self.limits, self.book.features.bar_s), rests_s)
+        expires_at = self._sizer.priced_at(sizing.index) + lasts_s * NS_PER_S
         return self.derive(approval_of(sizing, key, place_by, min(expires_at, LATEST_NS)), cause)
 
     def _reject(self, event: TradeProposed, denial: Denial) -> Event:

@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import Command, TradeRequested, TradeWithdrawn
-from quorum.schemas.events.decisions import TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import ScheduleEnded, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -62,7 +62,7 @@ class Manual(Agent[ManualState]):
         }
         if self.book.risk.manual_trades:
             handlers[TradeApproved] = self.on_trade_approved
-            for kind in (PositionChanged, OrderCanceled, OrderExpired, OrderRejected):
+            for kind in (PositionChanged, OrderCanceled, OrderExpired, OrderRejected, ScheduleEnded):
                 handlers[kind] = self.on_trade_progressed
         return handlers
 

@@ -53,8 +53,8 @@ class Sizer:
         """Return a proposal's price, or else the instrument's last, as a decimal."""
         return self._portfolio.exact_price(index, proposed or self._features.state.rows.item(index, f.PRICE))
 
-    def entry(self, event: TradeProposed, index: int, price: Decimal) -> Sizing | Denial:
-        """Return the size of the new position, or why it is denied."""
+    def entry(self, event: TradeProposed, index: int, price: Decimal, *, is_trial: bool = False) -> Sizing | Denial:
+        """Return the size of the new position, or why it is denied. A trial leaves out the book's own risk rules."""
         instrument, side, equity = self.book.instruments[index], SIDE_OF[event.target], self._equity()
         unit, tick = multiply(price, instrument.multiplier), instrument.tick_size
         wanted = self._wanted_notional(event, unit, equity)
@@ -73,7 +73,7 @@ class Sizer:
             wanted=wanted,
             **levels_on_tick(event, tick, side),
         )
-        own = None if event.needs_confirmation else self._own  # a rule that fails on it would halt the book
+        own = None if is_trial or event.needs_confirmation else self._own  # a rule that fails would halt the book
         return self._cut(event.observed_at, sizing, wanted, unit, equity, own) or sizing
 
     def exit(self, event: TradeProposed, index: int, price: Decimal) -> Sizing:
@@ -128,7 +128,7 @@ class Sizer:
         """Return the largest notional that each limit allows for the new position."""
         limits, others = self.exact, ZERO
         for other in range(len(self.book.instruments)):
-            if other != index:
+            if other not in self._orders.listings[index]:  # those must be flat, see `obstacle_elsewhere`
                 others = add(others, multiply(self._orders.most(other), self._portfolio.unit(other)))
         position, exposure = limits["max_position_pct"], limits["max_exposure_pct"]
         bounds = [
@@ -152,6 +152,15 @@ class Sizer:
         limits, age_ns = self.limits, now - self.priced_at(index)
         if age_ns > limits.max_price_age_s * NS_PER_S:
             return Denial("stale price", "max_price_age_s", str(limits.max_price_age_s), str(-(-age_ns // NS_PER_S)))
+        return None
+
+    def obstacle_elsewhere(self, index: int) -> Denial | None:
+        """Return a denial while a routed symbol is halted or held at another venue."""
+        for other in self._orders.listings[index]:
+            if other != index and (rule := self._breakers.halts(other)):
+                return Denial("breaker", rule)
+            if other != index and self._orders.most(other):
+                return Denial("the old position is still closing")
         return None
 
     def backlog(self) -> Denial | None:

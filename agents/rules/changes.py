@@ -56,6 +56,8 @@ def change_refusal(before: Book, after: Book, held: Mapping[str, Held], free: De
         what = held.get(then.id, Held())
         if what != Held():
             reason = _instrument_refusal(then, now.get(then.id), what)
+            if not reason and _lead(before, then.id) != _lead(after, then.id):
+                reason = f"another listing's signal would take over {what}; close the position before changing routing"
             if reason:
                 return f"{then.id}: {reason}"
     shorter, longer = sorted(([each.id for each in book.instruments] for book in (before, after)), key=len)
@@ -95,6 +97,12 @@ def sharing_refusal(book: Book, others: Iterable[Book]) -> str:
                 " subaccount and a `profile`"
             )
     return ""
+
+
+def _lead(book: Book, instrument: str) -> str:
+    """Return the instrument whose signal trades this one."""
+    names = [each.id for each in book.instruments]
+    return names[book.listings[names.index(instrument)][0]]
 
 
 def _reads_places(book: Book) -> bool:

@@ -31,8 +31,8 @@ def _broken_by_fill(order: Order | None, held: Decimal) -> str:
     if order is None:
         return "an order filled that the book does not know"
     is_on_its_side = held * SIGN[order.side] > ZERO  # otherwise the entry filled before the old position's exit
-    if order.role == "entry" and is_on_its_side and magnitude(held) > order.quantity:
-        return f"an entry of {order.quantity} led to a position of {held}"
+    if order.role == "entry" and is_on_its_side and magnitude(held) > (approved := order.part_of or order.quantity):
+        return f"an entry of {approved} led to a position of {held}"
     if order.role != "entry" and is_on_its_side:
         return f"an order that may only reduce led to a position of {held}"
     if order.role == "entry" and order.has_lost("stop"):

@@ -63,3 +63,8 @@ def to_cent(value: Decimal) -> Decimal:
 def percent_of(value: Decimal, percent: Decimal) -> Decimal:
     """Return `percent` of a value."""
     return divide(multiply(value, percent), _HUNDRED)
+
+
+def moved_by_bps(value: Decimal, bps: float) -> Decimal:
+    """Return a value raised by so many basis points, or lowered if they are negative."""
+    return add(value, percent_of(value, divide(exact(bps), _HUNDRED)))

@@ -47,6 +47,7 @@ PROTECTIVE: tuple[OrderRole, ...] = ("stop", "target")
 MAX_ATTEMPTS = 3
 """Maximum number of requests for an exit, a stop or a target that the venue ends while the position is still open."""
 SIGN: dict[Side, int] = {"buy": 1, "sell": -1}
+OTHER: dict[Side, Side] = {"buy": "sell", "sell": "buy"}
 
 
 class Levels(msgspec.Struct, frozen=True, gc=False):
@@ -77,6 +78,11 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     """Stop and target of an entry."""
     attempts: dict[OrderRole, int] = {}
     """Number of requests by role."""
+    closed: Decimal = ZERO
+    """Quantity that an entry's stop and target have closed."""
+    part_of: Decimal = ZERO
+    """For the child of a schedule: the quantity approved for all children together."""
+    post_only: bool = False
 
     @property
     def left(self) -> Decimal:

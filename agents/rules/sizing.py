@@ -12,7 +12,7 @@ import msgspec
 
 from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
 from quorum.schemas.book.book import Instrument, RiskSettings
-from quorum.schemas.events.decisions import Clamp, Target, TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import Clamp, Route, Target, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import Side
 
 NUMERIC_LIMITS = tuple(
@@ -21,15 +21,20 @@ NUMERIC_LIMITS = tuple(
     if name not in ("order_quantity", "scale_by_conviction", "manual_trades", "may_rise_to", "code")
 )
 """Limits that `RulesChanged` may set."""
+BARS_TO_FILL = 2
+"""Minimum time for an entry to fill, in bars. On a simulated venue, an entry that arrives within a bar fills at its
+close."""
 
 Reason = Literal[
     "breaker",
     "paused",
     "kill switch",
     "stale price",
+    "waiting for the other venues' bars",
     "the old position is still closing",
     "the position has changed since",
     "new settings",
+    "the instrument is closing",
     "price below one tick",
     "too many orders",
     "too small",
@@ -74,6 +79,11 @@ def ceiling(limits: RiskSettings, name: str) -> float:
     return inf if value is None else limits.may_rise_to.get(name, value)
 
 
+def patience_s(limits: RiskSettings, bar_s: int) -> int:
+    """Return how long a market entry may take to fill, from the time of its price."""
+    return max(limits.max_price_age_s, BARS_TO_FILL * bar_s)
+
+
 class Sizing(msgspec.Struct, kw_only=True):
     """An entry that is being cut to its limits, or a trade that awaits a person's confirmation."""
 
@@ -96,6 +106,7 @@ class Sizing(msgspec.Struct, kw_only=True):
     """The proposal, if an operator requested it. If its target is flat, this is the size of an exit."""
     closes: Decimal = ZERO
     """Quantity that a manual trade closes first."""
+    routes: tuple[Route, ...] = ()
 
     @property
     def request(self) -> str:
@@ -126,17 +137,18 @@ def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int)
         expires_at=expires_at,
         limit_price=sizing.limit_price,
         request=sizing.request,
+        routes=sizing.routes,
     )
 
 
-def exit_approval(event: TradeProposed, side: int, quantity: Decimal, price: Decimal) -> TradeApproved:
+def exit_approval(event: TradeProposed, instrument: str, side: int, quantity: Decimal, price: Decimal) -> TradeApproved:
     """Return the approval to close a position on `side` as a draft for `Agent.derive`."""
     return TradeApproved(
         id="",
-        key=event.instrument,
+        key=instrument,
         occurred_at=0,
         observed_at=0,
-        instrument=event.instrument,
+        instrument=instrument,
         proposal=event.id,
         side="sell" if side > 0 else "buy",
         quantity=plain(quantity),
@@ -213,7 +225,7 @@ def entry_price(price: float, limit: float | None, side: int) -> float:
     return price if limit is None or side * (price - limit) < 0.0 else limit
 
 
-def passed_level(entry: TradeProposed | Sizing, market: float, side: int) -> Denial | None:
+def passed_level(entry: TradeProposed | TradeApproved | Sizing, market: float, side: int) -> Denial | None:
     """Return a denial if the market's price is beyond an entry's own stop or target, else None."""
     levels = entry.stop_price, entry.target_price, entry.limit_price
     stop, target, limit = (None if level is None else float(level) for level in levels)
@@ -240,9 +252,11 @@ RECONSIDERED: dict[Reason, When] = {
     "paused": When.EVENT,
     "kill switch": When.EVENT,
     "stale price": When.NEXT_BAR,
+    "waiting for the other venues' bars": When.NEXT_BAR,
     "the old position is still closing": When.NEXT_BAR,
     "the position has changed since": When.NEXT_BAR,
     "new settings": When.NEXT_BAR,
+    "the instrument is closing": When.NEXT_BAR,
     "price below one tick": When.LATER,
     "too many orders": When.LATER,
     "too small": When.LATER,

@@ -172,14 +172,14 @@ class ModelRule(Agent[ModelRuleState]):
 
     def on_position_changed(self, event: PositionChanged) -> Iterable[Event]:
         """End a position that its stop or target has closed, even while the model is silent."""
-        k, side = self.index_of[event.instrument], self._orders.side_protected_by(event.order)
+        k, side = self.lead_of[event.instrument], self._orders.side_protected_by(event.order)
         if event.quantity or not side or side != side_of(self.state.answers[k].position):
             return ()
         return self._end(event, k, "its stop or target has closed the position")
 
     def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
         """End a position whose entry will not be proposed again."""
-        k = self.index_of[event.instrument]
+        k = self.lead_of[event.instrument]
         if not self.state.sides[k] or event.request or proposed_again(event.reason) is not When.NEW_GROUNDS:
             return ()
         return self._end(event, k, f"its entry was rejected: {event.reason}")

@@ -150,7 +150,8 @@ class Holdings:
         if request.max_notional is None:
             return order.open, ""
         most = divide(request.max_notional, multiply(price, instrument.multiplier))
-        left = subtract(floor_to_step(most, instrument.lot_size), subtract(request.quantity, order.open))
+        held = max(subtract(request.quantity, order.open), self._room(order.index, request).copy_negate())
+        left = subtract(floor_to_step(most, instrument.lot_size), held)
         return min(max(plain(left), ZERO), order.open), AT_LIMIT
 
     def _would_lose(self, entry: Working, price: Decimal, across: float) -> bool:

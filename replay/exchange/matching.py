@@ -143,6 +143,13 @@ def match(order: Working, moment: Moment) -> Hit | None:
     return Hit(-hit.price, hit.at_start, hit.liquidity, None if hit.worst is None else -hit.worst)
 
 
+def would_take(order: Working, moment: Moment, hit: Hit | None) -> bool:
+    """Return whether a limit order was marketable on arrival. Inside a bar, the open stands for the price then."""
+    if not order.met and moment.kind == BAR:
+        return moment.values[0] < order.level if order.request.side == "buy" else moment.values[0] > order.level
+    return hit is not None and hit.liquidity == "taker"
+
+
 def price_across(hit: Hit, moment: Moment, side: Side) -> float:
     """Return the price for the opposite side at the time of a hit: after a buy, the price at which one could sell."""
     if moment.kind == QUOTE and hit.liquidity == "taker":  # a resting order has traded before the quote moves on

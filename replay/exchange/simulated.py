@@ -35,6 +35,7 @@ from quorum.replay.exchange.matching import (
     size_on_offer,
     tightened,
     turn,
+    would_take,
 )
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book
@@ -51,6 +52,7 @@ from quorum.schemas.events.execution import (
 
 Arrival = OrderAccepted | OrderRejected | OrderExpired
 STOPPED = "its stop or target was reached"
+WOULD_TAKE = "the post-only order would have taken liquidity"
 REMEMBERED_ORDERS = 10_000
 """Maximum number of order ids kept to recognize repeated orders. They are most of a snapshot: 34 bytes each."""
 
@@ -69,7 +71,7 @@ class SimulatedExchange:
         self._instruments = book.instruments
         self._index = {instrument.id: i for i, instrument in enumerate(book.instruments)}
         self._latency_ns = book.venue.latency_ms * NS_PER_MS
-        self._costs = Costs(book.venue)
+        self._costs = [Costs(book.venue.at(instrument.id)) for instrument in book.instruments]
         self._start(empty_state(self._index))
 
     def _start(self, state: ExchangeState) -> None:
@@ -270,6 +272,12 @@ class SimulatedExchange:
     def _match(self, order: Working, moment: Moment, events: list[Event]) -> None:
         """Match an order against a row, and append the resulting events to `events`."""
         hit = match(order, moment)
+        if order.request.post_only and would_take(order, moment, hit):
+            at = order.active_at
+            self._remove(order)
+            draft = self._answer(OrderRejected, order.request, at, reason=WOULD_TAKE)
+            events.append(self._next_event(draft, order, moment.observed_at))
+            return
         order.met = True
         if hit is None:
             return
@@ -298,14 +306,14 @@ class SimulatedExchange:
 
     def _trade(self, order: Working, hit: Hit, moment: Moment, events: list[Event]) -> None:
         """Fill as much of an order as the row, the position and the order's own limits allow."""
-        request, instrument = order.request, self._instruments[order.index]
+        request, instrument, costs = order.request, self._instruments[order.index], self._costs[order.index]
         at, observed_at = self._times(hit, moment)
-        price = self._costs.price(request, hit, instrument.tick_size)
+        price = costs.price(request, hit, instrument.tick_size)
         allowed, reason = self._holdings.allowed(order, price, price_across(hit, moment, request.side))
         if not allowed:
             events.append(self._end(order, at, observed_at, reason))
             return
-        quantity = self._costs.available(
+        quantity = costs.available(
             allowed, size_on_offer(order, moment), self._traded[request.side], instrument.lot_size
         )
         if not quantity:
@@ -321,7 +329,7 @@ class SimulatedExchange:
             side=request.side,
             quantity=quantity,
             price=plain(price),
-            fee=self._costs.fee(price, quantity, instrument.multiplier, hit.liquidity),
+            fee=costs.fee(price, quantity, instrument.multiplier, hit.liquidity),
             leaves_quantity=order.open,
             liquidity=hit.liquidity,
         )

@@ -34,6 +34,20 @@ def of_trading(
         yield f"The book stopped trading at {stop.at[:16].replace('T', ' ')} UTC: {stop.why}.{idle}"
     if not isinstance(book.strategy.rule, str):
         yield from _of_own_rule(book, watch, start, end)
+    yield from _of_execution(book)
+
+
+def _of_execution(book: Book) -> Iterator[str]:
+    """Yield what the simulation of the book's execution style assumes."""
+    if book.execution.rests:
+        yield (
+            "Limit entries were last in the queue: they filled only when the price went through them, never at a touch."
+            " On bars, an order fills only if it rests through a bar's close, and the spread is unknown."
+        )
+    if book.execution.style == "twap":
+        yield "Simulated orders do not move the market, so this run shows the delay of a TWAP, but not what it saves."
+    if book.execution.route:
+        yield "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue."
 
 
 def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Iterator[str]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from quorum.agents.consensus import takes_side
 from quorum.replay.formats import moment, number, percent, price, signed, span
-from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.events import (
     accounting,
     control,
@@ -69,7 +69,14 @@ def _verdict(e: verdicts.VerdictGiven) -> str:
 def _approval(e: decisions.TradeApproved) -> str:
     cuts = ", ".join(f"{each.limit} cut {number(each.before)} to {number(each.after)}" for each in e.clamps)
     what = "an exit" if e.reduce_only else "an entry"
-    return _with(f"Risk approved {what} to {e.side} {e.quantity:f} {e.instrument}", cuts)
+    venues = f", the best after fees ({'; '.join(map(describe_route, e.routes))})" if e.routes else ""
+    return _with(f"Risk approved {what} to {e.side} {e.quantity:f} {e.instrument}{venues}", cuts)
+
+
+def describe_route(route: decisions.Route) -> str:
+    """Return what an entry would have cost at a venue, or why it could not go there."""
+    cost = f"{price(route.price)} and {route.fee_bps:g} bps make {price(route.net_price)}"
+    return f"{venue_of(route.instrument)}: {route.excluded or cost}"
 
 
 def _rejection(e: decisions.TradeRejected) -> str:
@@ -95,7 +102,8 @@ def _breaker(e: decisions.BreakerTripped) -> str:
 def _order(e: execution.OrderRequested) -> str:
     level = e.trigger_price or e.limit_price
     away = f"{price(e.trigger_distance)} from the entry price" if e.trigger_distance else "the market"
-    return f"{e.role.capitalize()} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}"
+    role = "Post-only entry" if e.post_only else e.role.capitalize()
+    return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}"
 
 
 def _position(e: accounting.PositionChanged) -> str:
@@ -134,6 +142,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.PositionWanted: _wanted,
     decisions.TradeProposed: lambda e: f"Proposal to go {e.target} in {e.instrument} at {price(e.price)}: {e.reason}",
     decisions.TradeApproved: _approval,
+    decisions.ScheduleEnded: lambda e: f"The entry in {e.instrument} ended with a quantity of {e.filled:f}: {e.reason}",
     decisions.TradeRejected: _rejection,
     decisions.ConfirmationRequested: _confirmation,
     decisions.BreakerTripped: _breaker,

@@ -13,9 +13,11 @@ from typing import Annotated, Literal, get_args
 import msgspec
 from msgspec import Meta
 
+from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
+from quorum.schemas.book.execution import ExecutionSettings, Fees
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.settings import (
     MANY,
@@ -240,6 +242,13 @@ class VenueSettings(Section, frozen=True, kw_only=True):
     """Maximum share of a bar's or trade's volume that the book can fill; null fills every order completely."""
     stop_overrun_pct: PercentOfAll = 50.0
     """Where a stop fills in the bar that triggers it: 0 is the trigger price, 100 the bar's worst price beyond it."""
+    fees: dict[str, Fees] = {}
+    """Fees of the venues that charge others, by the name after `@`. Routing compares them, with real money too."""
+
+    def at(self, instrument: str) -> VenueSettings:
+        """Return the settings with the fees of an instrument's venue."""
+        fees = self.fees.get(venue_of(instrument))
+        return msgspec.structs.replace(self, **msgspec.structs.asdict(fees)) if fees else self
 
 
 Provider = Literal["bedrock", "openai", "anthropic"]
@@ -321,6 +330,7 @@ class Book(Section, frozen=True, kw_only=True):
     strategy: StrategySettings = StrategySettings()
     risk: RiskSettings = RiskSettings()
     breakers: BreakerSettings = BreakerSettings()
+    execution: ExecutionSettings = ExecutionSettings()
     venue: VenueSettings = VenueSettings()
     models: dict[str, ModelSettings] = {}
     budget: BudgetSettings = BudgetSettings()
@@ -337,6 +347,12 @@ class Book(Section, frozen=True, kw_only=True):
         """Names of the models to ask, the screen first."""
         first = (self.analysts.screen,) if self.analysts.screen else ()
         return tuple(dict.fromkeys((*first, *self.analysts.models)))
+
+    @property
+    def listings(self) -> tuple[tuple[int, ...], ...]:
+        """For each instrument, the indices of those that routing treats as one with it, its own included."""
+        symbols = [each.id.partition("@")[0] if self.execution.route else each.id for each in self.instruments]
+        return tuple(tuple(k for k, other in enumerate(symbols) if other == symbol) for symbol in symbols)
 
     @property
     def code(self) -> tuple[Code, ...]:

@@ -29,12 +29,31 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if book.strategy.settings and isinstance(book.strategy.rule, str):
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
     yield from _command_contradictions(book)
+    yield from _routing_contradictions(book)
     yield from _foreign_quotes(book)
     yield from _account_contradictions(book)
     for i, instrument in enumerate(book.instruments):
         for field, wrong in (*_margin_contradictions(instrument), *_expiry_contradictions(instrument, book)):
             yield f"instruments[{i}].{field}", wrong
     yield from _voting_contradictions(book)
+
+
+def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    for name, fees in book.venue.fees.items():
+        if all(venue_of(instrument.id) != name for instrument in book.instruments):
+            yield f"venue.fees.{name}", f"no instrument ends in @{name}; correct the name or remove it"
+        if fees.maker_bps + fees.taker_bps < 0:
+            yield f"venue.fees.{name}.maker_bps", "the maker rebate is larger than the taker fee"
+    if not book.execution.route:
+        return
+    if all(len(listings) == 1 for listings in book.listings):
+        yield "execution.route", "no symbol is listed on two venues; list one as SYMBOL@a and SYMBOL@b"
+    if book.risk.manual_trades:
+        yield "execution.route", "manual trades cannot be routed; turn off this or risk.manual_trades"
+    for i, listings in enumerate(book.listings):
+        own, first = book.instruments[i], book.instruments[listings[0]]
+        if (own.multiplier, own.kind) != (first.multiplier, first.kind):
+            yield f"instruments[{i}]", f"must have the kind and the multiplier of {first.id} to be routed with it"
 
 
 def _command_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -15,6 +15,7 @@ from quorum.schemas.fields import (
     DecimalLevel,
     DecimalPrice,
     DecimalSize,
+    DecimalSizeOrZero,
     Label,
     Level,
     Name,
@@ -209,6 +210,19 @@ class Clamp(Record, frozen=True, kw_only=True):
     """Why, if `limit` is one of the book's own risk rules."""
 
 
+class Route(Record, frozen=True, kw_only=True):
+    """What an entry would have cost at one venue."""
+
+    instrument: Name
+    price: Amount
+    """Last price; 0 if there is none."""
+    fee_bps: float
+    net_price: Amount
+    """The price with the fee: added for a buy, subtracted for a sale."""
+    excluded: Label = ""
+    """Why the venue could not take the entry."""
+
+
 class TradeApproved(Event, frozen=True, kw_only=True):
     """Risk approved a trade of this size. `clamps` lists every limit that reduced it.
 
@@ -236,6 +250,17 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     limit_price: DecimalLevel | None = None
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
+    routes: Annotated[tuple[Route, ...], FEW] = ()
+    """The venues that were compared, if the entry was routed. `instrument` was the cheapest."""
+
+
+class ScheduleEnded(Event, frozen=True, kw_only=True):
+    """No more child orders will be sent for an entry. One that is being canceled may still add to `filled`."""
+
+    instrument: Name
+    approval: Name
+    filled: DecimalSizeOrZero
+    reason: Note
 
 
 class TradeRejected(Event, frozen=True, kw_only=True):

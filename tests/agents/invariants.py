@@ -41,6 +41,9 @@ class Witness:
         self._requested_entries: set[str] = set()
         self._entry_days: list[int] = []
         self._unfilled: dict[str, tuple[str, Decimal]] = {}
+        self._filled: dict[str, Decimal] = {}
+        self._scheduled: dict[str, Decimal] = {}
+        """What the schedules had yet to fill before the current journal entry, by instrument."""
         self._halted = False
 
     def switch_to(self, desk: Desk) -> None:
@@ -77,6 +80,7 @@ class Witness:
             self._halted = False
         if isinstance(entry, TradeApproved):
             self._approvals[entry.id] = entry
+        self._scheduled = {each.terms.instrument: each.left for each in self.desk.orders.state.schedules.values()}
         with localcontext(HOSTILE):
             answers = apply_entry()
         with localcontext(EXACT):
@@ -118,6 +122,7 @@ class Witness:
             closes = 1 if approval.side == "sell" else -1
             unfilled = (closes * left for name, left in self._unfilled.values() if name == approval.instrument)
             max_quantity = max(closes * held, ZERO) + sum((left for left in unfilled if left > 0), ZERO)
+            max_quantity += self._scheduled.get(approval.instrument, ZERO)
             assert 0 < approval.quantity <= max_quantity, f"an exit of {approval.quantity} from {held}"
             return
         assert held * (1 if approval.side == "buy" else -1) <= 0, "an entry adds to a position"
@@ -149,6 +154,8 @@ class Witness:
 
     def _follow_order(self, event: Event) -> None:
         """Track the unfilled quantity of entries and exits."""
+        if isinstance(event, OrderFilled):
+            self._filled[event.order] = self._filled.get(event.order, ZERO) + event.quantity
         if isinstance(event, OrderFilled) and event.order in self._unfilled:
             instrument, left = self._unfilled[event.order]
             left -= event.quantity if event.side == "buy" else -event.quantity
@@ -160,7 +167,9 @@ class Witness:
         approval = self._approvals.get(order.approval)
         assert approval is not None, "an order without an approval"
         assert order.instrument == approval.instrument
-        if order.role in ("entry", "exit"):
+        if self.desk.book.execution.style != "market":
+            self._check_child(order, approval)
+        elif order.role in ("entry", "exit"):
             earlier = self._orders_by_approval.setdefault(order.approval, [])
             held = abs(self.desk.portfolio.quantity(self.desk.features.index_of[order.instrument]))
             quantity = held if earlier else approval.quantity
@@ -180,10 +189,24 @@ class Witness:
             assert order.protects in self._requested_entries, "protection belongs to an entry"
             assert (order.side == approval.side, order.quantity) == (False, approval.quantity)
 
+    def _check_child(self, order: OrderRequested, approval: TradeApproved) -> None:
+        """Check an order of a book whose entries take several orders."""
+        assert order.quantity <= approval.quantity
+        assert order.reduce_only == (order.role != "entry")
+        if order.role == "entry":
+            earlier = self._orders_by_approval.setdefault(order.approval, [])
+            assert not any(self._unfilled.get(name, ("", ZERO))[1] for name in earlier), "two children are working"
+            assert sum((self._filled.get(name, ZERO) for name in earlier), order.quantity) <= approval.quantity
+            assert not self._halted, "a paused book opens nothing"
+            earlier.append(order.id)
+        if order.role in ("entry", "exit"):
+            self._unfilled[order.id] = (order.instrument, order.quantity if order.side == "buy" else -order.quantity)
+
     def _heading(self, index: int) -> int:
         """Return the side that the working orders lead to, or the side held if there are none."""
         working = [order for order in self.desk.orders.state.working.values() if order.index == index]
         entries = [order.side for order in working if order.role == "entry" and not order.canceling]
+        entries += [each.terms.side for each in self.desk.orders.state.schedules.values() if each.index == index]
         if entries:
             return 1 if entries[-1] == "buy" else -1
         held = self.desk.portfolio.quantity(index)
@@ -196,7 +219,8 @@ class Witness:
         for position in accounts.positions:
             assert position.quantity or not position.cost
         for index, heading in enumerate(desk.orders.state.heading.tolist()):
-            assert heading == self._heading(index)
+            listings = desk.orders.listings[index]
+            assert heading == sum(map(self._heading, listings if index == listings[0] else [index]))
         assert desk.due == min(agent.state.due for agent in desk.agents)
         quiet = (
             (desk.portfolio, desk.breakers) if desk.breakers.day_at == desk.breakers.state.due else (desk.portfolio,)

@@ -13,7 +13,7 @@ from msgspec import inspect
 
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar
-from quorum.schemas.events.decisions import Clamp, ConsensusFailed, TradeApproved, Vote
+from quorum.schemas.events.decisions import Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.samples import full
@@ -21,6 +21,7 @@ from tests.schemas.samples import full
 PARTS: dict[type[Record], tuple[type[Event], str, int]] = {
     Vote: (ConsensusFailed, "votes", 1),
     Clamp: (TradeApproved, "clamps", 0),
+    Route: (TradeApproved, "routes", 0),
     PastBar: (HistoryGiven, "bars", 0),
     InstructionPart: (VerdictRequested, "prompt", 0),
     PricePart: (VerdictRequested, "prompt", 1),
@@ -48,11 +49,11 @@ NUMBERS = {
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": """
         QuoteTicked.bid_size QuoteTicked.ask_size BarClosed.volume OrderFilled.leaves_quantity
-        PlacementChanged.filled""",
+        PlacementChanged.filled ScheduleEnded.filled""",
     "notional": "ConfirmationRequested.notional OrderRequested.max_notional TradeApproved.max_notional",
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
-        Clamp.before Clamp.after PositionChanged.average_price
+        Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
         EquityMarked.gross_exposure""",
     "above zero": """
         BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
@@ -86,7 +87,7 @@ NUMBERS = {
         PositionPredicted.expires_at""",
     "any": """
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
-        PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow""",
+        Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow""",
     "money": """
         AccountReconciled.balance
         OrderFilled.fee Clamp.value

@@ -10,8 +10,8 @@ Limits, checked at each fill that opens or increases a position:
   price known at that approval, or at the price of its own later fill if that is lower. So a position whose price has
   doubled since breaks nothing, but the next approval must count it at its new price.
 
-Other modules: `protection` checks stops, `intents` missing proposals, `freshness` old prices. This one also checks
-breakers, orders and accounts.
+Other modules: `protection` checks stops, `intents` missing proposals, `freshness` old prices, `entries` child orders
+and routing. This one also checks breakers, orders and accounts.
 Venue time is a fill's `occurred_at`; a decision of the book at `t` reaches the venue at `t` + latency.
 """
 
@@ -39,6 +39,7 @@ from quorum.schemas.events.execution import (
     OrderRequested,
 )
 from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation, price_of
+from tests.simulation.entries import Entries
 from tests.simulation.freshness import Freshness
 from tests.simulation.intents import Intents
 from tests.simulation.orders import Decision, End, Order
@@ -84,6 +85,7 @@ class Checker:
         self.found: list[Violation] = []
         self._intents = Intents(book)
         self._freshness = Freshness()
+        self._entries = Entries(book)
         self._shortable = {instrument.id: instrument.shortable for instrument in book.instruments}
         self.limits: dict[str, Decimal | None] = {
             name: None if value is None else Decimal(repr(float(value)))
@@ -130,13 +132,14 @@ class Checker:
                 handle(event)
         self._intents.process(event, self)
         self._freshness.process(event, self)
+        self._entries.process(event, self)
 
     def close(self) -> list[Violation]:
         """Return all violations after the last event."""
         orders = list(self.orders.values())
         for instrument in self.book.instruments:
             self.found += unprotected(self.book, instrument, orders, self._market, self.halts)
-        self.found += self._intents.found + self._freshness.found
+        self.found += self._intents.found + self._freshness.found + self._entries.found
         return sorted(self.found, key=lambda violation: violation.at)
 
     def _report(self, kind: str, event: Event, instrument: str, text: str) -> None:
@@ -149,7 +152,9 @@ class Checker:
         return any(halt.end_seq is None and halt.key in (instrument, self.book.name) for halt in self.halts)
 
     def is_busy(self, instrument: str) -> bool:
-        """Return whether an instrument has a working entry or exit."""
+        """Return whether an instrument has a working entry or exit, or a schedule that is still running."""
+        if self._entries.is_running(instrument):
+            return True
         roles = ("entry", "exit")
         return any(order.left and order.request.role in roles for order in self._orders_on(instrument))
 
@@ -221,7 +226,7 @@ class Checker:
                 self._report("may open", request, name, f"this {request.role} is not reduce-only")
             return
         siblings = [other for other in others if other.request.role == "entry"]
-        asked = sum((o.request.quantity for o in siblings if o.request.approval == request.approval), request.quantity)
+        asked = sum((o.filled + o.left for o in siblings if o.request.approval == request.approval), request.quantity)
         if asked > decision.approval.quantity or request.side != decision.approval.side:
             approved = f"{decision.approval.side} {decision.approval.quantity}"
             text = f"asked to {request.side} {asked} where {approved} was approved"

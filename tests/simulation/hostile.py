@@ -10,7 +10,7 @@ from decimal import Decimal
 from heapq import heappush
 from math import exp, floor, log10
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, get_args
 
 import numpy as np
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.execution import ExecutionSettings, Fees, Style
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import (
     BacklogFound,
@@ -393,6 +394,48 @@ def with_manual_trades(scenario: Scenario) -> Scenario:
             commands.append(TradeWithdrawn(id=f"withdrawal-{number}", request=f"request-{number}", **sender))
     book = replace(scenario.book, risk=replace(scenario.book.risk, manual_trades=True))
     return scenario._replace(book=book, commands=sorted(commands, key=lambda command: command.observed_at))
+
+
+def with_style(scenario: Scenario, style: Style) -> Scenario:
+    """Return a scenario whose entries are sent in a style, with random settings."""
+    random, bar_s = Random(f"{scenario.seed}/style"), scenario.book.features.bar_s
+    execution = ExecutionSettings(
+        style=style,
+        steps=random.choice((1, 3, 10)),
+        interval_s=_maybe(random, 0.5, bar_s // 4, bar_s * 3 // 2, bar_s * 3),
+        offset_bps=random.choice((0.0, 1.0, 30.0)),
+        max_chase_bps=random.choice((0.0, 20.0, 1000.0)),
+        then="cross" if random.random() < 0.5 else "give_up",
+    )
+    return scenario._replace(book=replace(scenario.book, execution=execution))
+
+
+def with_routing(scenario: Scenario) -> Scenario:
+    """Return a scenario with a second venue for the first symbol, with other prices, lots and fees, and with gaps."""
+    random, book, frame = Random(f"{scenario.seed}/routing"), scenario.book, scenario.frame
+    first, index = book.instruments[0], len(book.instruments)
+    lot, shortable = first.lot_size * random.choice((1, 10)), random.random() < 0.7
+    second = replace(first, id="A/USD@y", lot_size=lot, shortable=shortable)
+    columns = frame.observed_at, frame.kind, frame.instrument, frame.number, frame.occurred_at, frame.values
+    rows = [Row(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]
+    walk = Walk(random, 1.0, float(first.tick_size))
+    for row in [row for row in rows if row.instrument == 0 and random.random() < 0.9]:
+        count, factor = {BAR: 4, QUOTE: 2, TRADE: 1}[row.kind], random.uniform(0.997, 1.003)
+        prices = (walk.on_tick(price * factor) for price in row.values[:count])
+        rows.append(row._replace(instrument=index, values=(*prices, *row.values[count:])))
+    book = replace(
+        book,
+        instruments=(*book.instruments, second),
+        execution=replace(book.execution, route=True),
+        venue=replace(book.venue, fees={"y": Fees(maker_bps=-1.0, taker_bps=4.0)}),
+    )
+    return scenario._replace(book=book, frame=frame_of(rows, (*frame.instruments, second.id)))
+
+
+def styled_scenario_of(seed: int) -> Scenario:
+    """Return a scenario with a style. Any 15 seeds in a row have each: alone, routed, and with manual trades."""
+    scenario = with_style(scenario_of(seed), get_args(Style)[seed % 5])
+    return (with_routing if seed % 3 == 1 else with_manual_trades)(scenario) if seed % 3 else scenario
 
 
 def run(scenario: Scenario) -> Run:

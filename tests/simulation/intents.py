@@ -61,7 +61,7 @@ class Intents:
     def __init__(self, book: Book) -> None:
         self.found: list[Violation] = []
         self._book = book
-        self._calls = {instrument.id: Call() for instrument in book.instruments}
+        self._calls = {instrument.id: Call(followed=not book.execution.route) for instrument in book.instruments}
         self._accepted: set[str] = set()
         """Proposals that were approved, or left to a person, whose decision is final."""
         self._shortable = {instrument.id: instrument.shortable for instrument in book.instruments}
@@ -102,7 +102,8 @@ class Intents:
             return
         call = self._calls[order.request.instrument]
         if call.side == order.sign:
-            call.answered = isinstance(event, OrderFilled) or (call.answered and bool(order.fills))
+            parts = (other for other in checker.orders.values() if other.decision is order.decision)
+            call.answered = isinstance(event, OrderFilled) or (call.answered and any(part.fills for part in parts))
 
     def _on_bar(self, bar: BarClosed, call: Call, checker: Checker) -> None:
         self._average(bar.close, call)

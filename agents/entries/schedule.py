@@ -1,0 +1,125 @@
+"""An entry that is sent as a series of child orders, and the rule that decides its next move."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from quorum.agents.rules.money import ZERO, add, divide, floor_to_step, moved_by_bps, multiply, plain, subtract
+from quorum.agents.rules.order import SIGN
+from quorum.agents.rules.sizing import level_on_tick, passed_level
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.book.execution import ExecutionSettings
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.execution import OrderFilled
+
+
+class Child(NamedTuple):
+    """Send this order; without a limit, at the market."""
+
+    quantity: Decimal
+    limit: Decimal | None
+
+
+class Cancel(NamedTuple):
+    """Cancel the working child, and decide again once the venue has ended it."""
+
+    reason: str
+
+
+class End(NamedTuple):
+    """Send nothing more."""
+
+    reason: str
+
+
+class Schedule(msgspec.Struct, kw_only=True):
+    """An approved entry and its progress. At most one of its children is working."""
+
+    index: int
+    terms: TradeApproved
+    """The approval. From the first fill on, its stop and target are prices."""
+    filled: Decimal = ZERO
+    paid: Decimal = ZERO
+    """Sum of quantity times price over the fills."""
+    step: int = 0
+    """Number of whole intervals between the approval and the last clock tick."""
+    child: str = ""
+    """Id of the last child. `limit` is its price, and `sent_in` its step."""
+    limit: Decimal | None = None
+    sent_in: int = -1
+    has_crossed: bool = False
+    """Whether the rest has been sent at the market."""
+    is_due: bool = False
+    """Whether the journal entry that is being applied calls for a move."""
+
+    @property
+    def left(self) -> Decimal:
+        """Quantity that has not filled, whether it was sent or not."""
+        return max(subtract(self.terms.quantity, self.filled), ZERO)
+
+    def book(self, fill: OrderFilled, tick: Decimal) -> None:
+        """Count a fill. The first fixes stop and target, so that all parts of the position close together."""
+        terms, side = self.terms, SIGN[self.terms.side]
+        if not self.filled:
+            if stop := _level(fill.price, terms.stop_distance, -side, tick):
+                terms = replace(terms, stop_price=stop, stop_distance=None)
+            if target := _level(fill.price, terms.target_distance, side, tick):
+                terms = replace(terms, target_price=target, target_distance=None)
+        self.terms, self.filled = terms, add(self.filled, fill.quantity)
+        self.paid = add(self.paid, multiply(fill.quantity, fill.price))
+
+
+def _level(start: Decimal, distance: Decimal | None, side: int, tick: Decimal) -> Decimal | None:
+    """Return the price at a distance above (side 1) or below (-1) `start`, or None if there is no such price."""
+    level = add(start, multiply(distance, side)) if distance else ZERO
+    return level_on_tick(level, tick, side) if level > ZERO else None
+
+
+def next_move(
+    schedule: Schedule, settings: ExecutionSettings, instrument: Instrument, price: Decimal, *, is_working: bool
+) -> Child | Cancel | End | None:
+    """Return what to do at the market's last price, or None to wait. `is_working` refers to the last child."""
+    side = SIGN[schedule.terms.side]
+    passive = moved_by_bps(price, -side * settings.offset_bps)
+    limit = level_on_tick(passive, instrument.tick_size, -side) if settings.rests else None
+    if is_working:
+        is_behind = limit and schedule.limit and _is_worse(limit, schedule.limit, side)
+        return Cancel("the price has moved away") if is_behind and settings.style == "chase" else None
+    if schedule.has_crossed:
+        return End("the rest did not fill at the market")
+    if schedule.sent_in == schedule.step:
+        return None
+    is_late = schedule.step >= settings.steps
+    is_far = limit and _is_worse(limit, moved_by_bps(schedule.terms.price, side * settings.max_chase_bps), side)
+    if not is_late and not is_far:
+        return _child(schedule, instrument, price, limit, 1 if settings.rests else settings.steps - schedule.step)
+    if settings.then == "cross":
+        return _child(schedule, instrument, price, None, 1)
+    return End("its time is up" if is_late else "the price has moved beyond max_chase_bps")
+
+
+def _is_worse(price: Decimal, other: Decimal, side: int) -> bool:
+    return price > other if side > 0 else price < other
+
+
+def _child(
+    schedule: Schedule, instrument: Instrument, market: Decimal, limit: Decimal | None, parts: int
+) -> Child | End:
+    """Return the first of `parts` equal parts of the rest. No part, sent or left over, is too small for the venue."""
+    terms, lot, price = schedule.terms, instrument.lot_size, limit or market
+    if denial := passed_level(replace(terms, limit_price=limit), float(market), SIGN[terms.side]):
+        return End(denial.reason)
+    rest = schedule.left
+    if terms.max_notional is not None:
+        used = max(schedule.paid, multiply(schedule.filled, price))
+        room = max(subtract(divide(terms.max_notional, instrument.multiplier), used), ZERO)
+        rest = min(rest, floor_to_step(divide(room, price), lot))
+    least = level_on_tick(divide(instrument.min_notional, multiply(price, instrument.multiplier)), lot, 1) or lot
+    if rest < least:
+        return End("max_notional is reached" if rest < schedule.left else "the rest is below min_notional")
+    part = max(floor_to_step(divide(rest, parts), lot), least)
+    return Child(plain(rest if subtract(rest, part) < least else part), limit)

@@ -1,0 +1,103 @@
+"""The orders that a book has under way, and the positions that they lead to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+import msgspec
+import numpy as np
+
+from quorum.agents.agent import Agent, Moves, State
+from quorum.agents.entries.schedule import Schedule
+from quorum.agents.portfolio import Portfolio
+from quorum.agents.rules.money import ZERO, add, negative, subtract
+from quorum.agents.rules.order import PROTECTIVE, SIGN, Order
+from quorum.schemas.book.book import Book
+
+
+class OrdersState(State, kw_only=True):
+    """Orders by id: working orders, and the latest finished ones, oldest first."""
+
+    working: dict[str, Order]
+    done: dict[str, Order]
+    heading: np.ndarray
+    """int64[instruments]: side (1 long, -1 short, 0 flat) that the book will be on once its working orders are done."""
+    schedules: dict[str, Schedule] = msgspec.field(default_factory=dict)
+    """Entries that are being sent as child orders, by approval. `due` is the next step of one."""
+
+
+class WorkingOrders(Agent[OrdersState]):
+    """The state of the orders agent, and what other agents read from it."""
+
+    by_instrument = ("heading",)
+
+    def __init__(self, book: Book, portfolio: Portfolio) -> None:
+        """`portfolio` provides the positions."""
+        super().__init__(book, OrdersState(working={}, done={}, heading=np.zeros(len(book.instruments), np.int64)))
+        self._portfolio = portfolio
+
+    def _moved(self, saved: OrdersState, moves: Moves) -> OrdersState:
+        saved.working, saved.done = moves.indexed(saved.working), moves.indexed(saved.done)
+        saved.schedules = moves.indexed(saved.schedules)
+        return super()._moved(saved, moves)
+
+    def under_way(self, index: int) -> Iterator[Order]:
+        """Yield the working entries and exits of an instrument, and the unsent rest of a schedule as one more entry."""
+        working = self.state.working
+        for order in working.values():
+            if order.index == index and order.role not in PROTECTIVE:
+                yield order
+        for approval, schedule in self.state.schedules.items():
+            if schedule.index == index:
+                sent = working[schedule.child].left if schedule.child in working else ZERO
+                unsent = max(subtract(schedule.left, sent), ZERO)
+                yield Order(index=index, role="entry", side=schedule.terms.side, quantity=unsent, approval=approval)
+
+    def _turn(self, index: int, held: Decimal) -> None:
+        """Update `heading`. The first listing of a routed symbol heads wherever one of its listings does."""
+        heading, listings = self.state.heading, self.listings[index]
+        heading[index] = self._heading(index, held)
+        if len(listings) > 1:
+            sides = (self._heading(k, held if k == index else self._portfolio.quantity(k)) for k in listings)
+            heading[listings[0]] = next(filter(None, sides), 0)
+
+    def _heading(self, index: int, held: Decimal) -> int:
+        heading = (held > ZERO) - (held < ZERO)
+        for order in self.under_way(index):
+            if order.role == "exit":
+                heading = 0
+        for order in self.under_way(index):
+            if order.role == "entry" and not order.canceling:
+                heading = SIGN[order.side]
+        return heading
+
+    def open_on(self, index: int, side: int) -> Decimal:
+        """Return the quantity that the book holds on a side, plus what working entries may still add."""
+        held = self._portfolio.quantity(index)
+        quantity = max(held if side > 0 else negative(held), ZERO)
+        for order in self.under_way(index):
+            if order.role == "entry" and SIGN[order.side] == side:
+                quantity = add(quantity, order.left)
+        return quantity
+
+    def most(self, index: int) -> Decimal:
+        """Return the largest position, on either side, that holdings and working orders may lead to."""
+        return max(self.open_on(index, 1), self.open_on(index, -1))
+
+    def at_stake(self, index: int, side: int) -> Decimal:
+        """Return the part of `open_on` that no working exit closes."""
+        quantity = self.open_on(index, side)
+        for order in self.under_way(index):
+            if order.role == "exit" and SIGN[order.side] == -side:
+                quantity = subtract(quantity, order.left)
+        return quantity
+
+    def side_protected_by(self, order_id: str) -> int:
+        """Return the side of the positions that a stop or a target closes; 0 for any other order."""
+        order = self.known(order_id)
+        return -SIGN[order.side] if order is not None and order.role in PROTECTIVE else 0
+
+    def known(self, order_id: str) -> Order | None:
+        """Return a working or recently finished order, or None."""
+        return self.state.working.get(order_id) or self.state.done.get(order_id)

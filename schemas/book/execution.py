@@ -1,0 +1,39 @@
+"""How a book's entries are executed, and what each venue charges for them."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from quorum.schemas.book.settings import Costs, Fee, MakerFee, Seconds, Section, within
+
+Style = Literal["market", "limit", "post_only", "chase", "twap"]
+
+
+class ExecutionSettings(Section, frozen=True, kw_only=True):
+    """How an approved entry is sent. Exits, stops and targets always trade at the market."""
+
+    style: Style = "market"
+    steps: Annotated[int, within(1, 50, always=True)] = 5
+    """Number of intervals that an entry may take. A TWAP sends one slice in each."""
+    interval_s: Seconds | None = None
+    """Length of a step; null is one bar."""
+    offset_bps: Costs = 1.0
+    """Distance of a limit from the last price: below it to buy, above it to sell."""
+    max_chase_bps: Costs = 20.0
+    """How far a limit may follow the market from the approved price."""
+    then: Literal["give_up", "cross"] = "give_up"
+    """What happens to the rest once time or distance is used up. `cross` sends it as a market order."""
+    route: bool = False
+    """Treat a symbol that is listed on several venues as one, and enter where it is cheapest after fees."""
+
+    @property
+    def rests(self) -> bool:
+        """Return whether entries wait in the venue's order book."""
+        return self.style not in ("market", "twap")
+
+
+class Fees(Section, frozen=True, kw_only=True):
+    """The fees of one venue."""
+
+    maker_bps: MakerFee
+    taker_bps: Fee

@@ -1,0 +1,178 @@
+"""Entries that are sent as child orders stay within their approval, have stops, and end when they must."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.agent import NEVER
+from quorum.agents.pipeline import Desk
+from quorum.agents.running import continued, held_by
+from quorum.agents.series.evaluate import NO_CODE
+from quorum.schemas.base import Event
+from quorum.schemas.book.execution import ExecutionSettings
+from quorum.schemas.events.decisions import BreakerTripped, ScheduleEnded, TradeApproved
+from quorum.schemas.events.execution import OrderRequested, OrderRole
+from quorum.schemas.events.lifecycle import BookChanged
+from tests.agents.answers import canceled, expired, filled, proposal, rejected
+from tests.agents.builders import BTC, ETH, at, backlog, bar, clock, kill, make_book, make_input, pause, rules
+from tests.agents.scene import Scene, all_of, cancels, only
+from tests.agents.trading import RISING, orders_in, scene_of
+
+
+def started(
+    style: str, target: str = "long", risk: dict[str, Any] | None = None, **execution: Any
+) -> tuple[Scene, dict[OrderRole, OrderRequested]]:
+    """Approve 100 units at 100 in minute 1, to be sent in four steps. Return the first child's orders."""
+    execution = {"style": style, "steps": 4, "max_chase_bps": 300.0} | execution
+    instrument = {"id": BTC, "lot_size": "1", "tick_size": "0.01", "min_notional": "1000"}
+    scene = Scene(make_book([instrument, ETH], execution=execution, risk=risk or {}))
+    scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
+    return scene, orders_in(scene.send(proposal(1, target, 100.0, stop_distance=5.0, target_distance=20.0)))
+
+
+def step(scene: Scene, minute: int, price: float = 100.0) -> list[Event]:
+    return scene.send(bar(minute, price), clock(minute))
+
+
+def slices(scene: Scene, first: OrderRequested, price: float = 100.0) -> list[Decimal]:
+    """Fill every slice, and return their quantities."""
+    scene.send(filled(first, 100.0))
+    for minute in range(2, 8):
+        if child := orders_in(step(scene, minute, price)).get("entry"):
+            scene.send(filled(child, price))
+    return [order.quantity for order in all_of(OrderRequested, scene.emitted) if order.role == "entry"]
+
+
+@pytest.mark.parametrize(
+    ("style", "target", "limit", "post_only"),
+    [("limit", "long", "99.99", False), ("post_only", "short", "100.01", True), ("chase", "long", "99.99", True)],
+)
+def test_a_limit_rests_beside_the_price_until_the_end(style: str, target: str, limit: str, *, post_only: bool) -> None:
+    entry = started(style, target)[1]["entry"]
+    assert (entry.limit_price, entry.post_only, entry.expires_at) == (Decimal(limit), post_only, at(5))
+
+
+@pytest.mark.parametrize(("quantity", "expected"), [("102", [25, 25, 26, 26]), ("27", [10, 17]), ("10", [10])])
+def test_slices_are_whole_lots_above_the_minimum(quantity: str, expected: list[int]) -> None:
+    scene, orders = started("twap", risk={"order_quantity": quantity})
+    assert slices(scene, orders["entry"]) == expected
+    assert only(ScheduleEnded, scene.emitted).reason == "filled"
+
+
+def test_slices_shrink_to_max_notional_when_the_price_rises() -> None:
+    scene, orders = started("twap", risk={"max_order_notional": 10_000.0})
+    assert sum(slices(scene, orders["entry"], 110.0)) == 90
+
+
+def test_the_unsent_rest_counts_as_exposure_and_all_slices_as_one_order() -> None:
+    scene, orders = started("twap", risk={"max_exposure_pct": 12.0, "max_orders_per_day": 2})
+    scene.send(filled(orders["entry"], 100.0))
+    step(scene, 2)
+    assert only(TradeApproved, scene.send(proposal(2, "long", 100.0, ETH))).quantity == 20
+
+
+def test_a_chase_waits_for_the_cancel_and_sends_only_what_did_not_fill() -> None:
+    scene, first = started("chase")
+    assert step(scene, 2) == []  # it keeps its place in the queue
+    assert cancels(step(scene, 3, 101.0)) == {first["entry"].id}
+    assert not orders_in(step(scene, 4, 102.0) + scene.send(filled(first["entry"], "99.99", "30", 4)))
+    answers = scene.send(canceled(first["entry"], 4))
+    second = orders_in(answers)
+    assert (second["entry"].quantity, second["entry"].limit_price) == (70, Decimal("101.98"))
+    assert (second["stop"].trigger_price, second["target"].trigger_price) == (Decimal("94.99"), Decimal("119.99"))
+    assert not cancels(answers)
+    assert cancels(scene.send(expired(second["entry"], 5))) == {second["stop"].id, second["target"].id}
+
+
+def test_a_fill_reported_after_its_cancel_is_protected_and_a_surplus_is_closed() -> None:
+    scene, first = started("chase")
+    step(scene, 2, 101.0)
+    second = orders_in(scene.send(canceled(first["entry"], 2)))["entry"]
+    answers = scene.send(filled(first["entry"], "99.99", "30", 2))
+    assert cancels(answers) == {second.id}
+    assert orders_in(answers)["stop"].protects == first["entry"].id
+    answers = scene.send(filled(second, "100.98", "80"), filled(second, "100.98", "20", number=1))
+    assert [(order.role, order.quantity) for order in all_of(OrderRequested, answers)] == [("exit", 10), ("exit", 20)]
+    assert only(BreakerTripped, answers).rule == "invariant"
+
+
+@pytest.mark.parametrize(("minute", "price"), [(2, 104.0), (5, 101.0)])
+@pytest.mark.parametrize(("then", "sent"), [("give_up", []), ("cross", ["market"])])
+def test_a_chase_is_bounded_in_distance_and_time(minute: int, price: float, then: str, sent: list[str]) -> None:
+    scene, orders = started("chase", then=then)
+    answers = step(scene, minute, price) + scene.send(canceled(orders["entry"], minute))
+    assert [order.order_type for order in all_of(OrderRequested, answers) if order.role == "entry"] == sent
+    assert bool(all_of(ScheduleEnded, answers)) != bool(sent)
+
+
+def test_a_rejected_post_only_order_is_sent_again_with_the_next_step_and_pauses_nothing() -> None:
+    scene = scene_of("advisory", models=0, execution={"style": "post_only", "steps": 2})
+    first = orders_in(scene.market(RISING))["entry"]
+    assert not orders_in(scene.send(rejected(first)))
+    scene.send(rejected(orders_in(step(scene, 5, 103.0))["entry"]))
+    assert only(ScheduleEnded, step(scene, 6, 103.0)).reason == "its time is up"
+    assert orders_in(step(scene, 7, 104.0))["entry"].approval != first.approval
+
+
+@pytest.mark.parametrize(
+    ("event", "reason", "closes"),
+    [
+        (pause(1.5), "paused", []),
+        (kill(1.5), "kill switch", [25]),
+        (backlog(1.5, 1.6), "breaker backlog", []),
+        (rules(1.5, order_pct=5), "new limits", []),
+        (proposal(1.5, "flat", 100.0), "another side is called for", [25]),
+        (proposal(1.5, "short", 100.0), "another side is called for", [25]),
+        (clock(7), "stale price", []),
+    ],
+)
+def test_what_ends_a_schedule_between_two_slices(event: Event, reason: str, closes: list[int]) -> None:
+    scene, orders = started("twap", steps=4, interval_s=180)
+    scene.send(filled(orders["entry"], 100.0))
+    answers = scene.send(event) + step(scene, 10)
+    assert only(ScheduleEnded, answers).reason == reason
+    sent = all_of(OrderRequested, answers)
+    assert [order.quantity for order in sent if order.role == "exit"] == closes
+    assert all(order.approval != orders["entry"].approval for order in sent)
+
+
+def test_a_target_ends_the_schedule_and_its_stop_is_not_requested_again() -> None:
+    scene, first = started("twap")
+    scene.send(filled(first["entry"], 100.0))
+    second = orders_in(step(scene, 2))
+    scene.send(filled(second["entry"], 100.0))
+    assert only(ScheduleEnded, scene.send(filled(first["target"], 120.0, minutes=2))).filled == 50
+    assert scene.send(canceled(first["stop"], 2)) == []  # the other leg of an OCO order
+    assert orders_in(scene.send(canceled(second["stop"], 2)))["stop"].protects == second["entry"].id
+
+
+def test_a_fill_that_trips_a_breaker_is_not_followed_by_the_slice_that_was_due() -> None:
+    scene, orders = started("twap")
+    step(scene, 2)
+    assert only(ScheduleEnded, scene.send(filled(orders["entry"], 40.0, minutes=2))).reason == "breaker invariant"
+
+
+def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:
+    scene, orders = started("post_only")
+    scene.send(rejected(orders["entry"]), canceled(orders["stop"]), canceled(orders["target"]))
+    assert held_by(scene.desk)[BTC].orders == 1
+    book = replace(scene.desk.book, execution=ExecutionSettings(), instruments=scene.desk.book.instruments[::-1])
+    desk = continued(scene.desk, book, NO_CODE)
+    assert only(ScheduleEnded, desk.follow([make_input(BookChanged, 2, "book", settings="")])).reason == "new settings"
+    assert (desk.orders.state.heading.tolist(), desk.orders.state.due) == ([0, 0], NEVER)
+
+
+def test_a_snapshot_from_before_there_were_styles_is_restored() -> None:
+    desk = started("market")[0].desk
+    old = msgspec.msgpack.decode(desk.orders.snapshot())
+    del old["schedules"]
+    for order in old["working"].values():
+        del order["closed"], order["part_of"], order["post_only"]
+    restored = Desk(desk.book).orders
+    restored.restore(msgspec.msgpack.encode(old))
+    assert restored.snapshot() == desk.orders.snapshot()

@@ -6,14 +6,14 @@
     bars and ticks ─▶ rule ─ PositionWanted ─▶ strategy            (if the book names a strategy file)
     PositionPredicted ─▶ model ─ PositionWanted ─▶ strategy        (if that file has a @model)
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
-    ClockTicked, the end of an order ─▶ orders ─ OrderRequested    (the next child, if entries are not market orders)
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
     FundingPaid, PositionAdjusted ─▶ portfolio ─ PositionChanged
 
 An event goes to every agent that handles its type, in the order of `Desk.agents`. Each answer is dispatched in the same
 way, with everything that follows from it, before the next answer. Market data is applied by `agents.bulk.desk`, which
-calls `answer_row` if the strategy or a breaker has to answer.
+calls `answer_row` if the strategy or a breaker has to answer. Last, `orders.advance` sends the child orders that are
+due, if the book has an execution style.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ from quorum.agents.breakers import Breakers
 from quorum.agents.bulk.desk import BulkDesk
 from quorum.agents.consensus import Consensus
 from quorum.agents.entries.agent import ScheduledOrders
-from quorum.agents.entries.routing import Router
 from quorum.agents.factcheck import Factcheck
 from quorum.agents.features import RETURN, Features
 from quorum.agents.frame import Frame
@@ -37,6 +36,7 @@ from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.manual import Manual
+from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS
 from quorum.agents.screen import Screen

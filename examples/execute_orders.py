@@ -120,6 +120,9 @@ class Executor:
 
     def match(self, order: Event, price: Decimal) -> None:
         """Fill as much of an order as it may trade at a price, once, and cancel the rest."""
+        if order.pop("post_only", False) and order["id"] not in self.opened and self.is_reached(order, price):
+            self.publish("OrderRejected", order, "end", reason="post-only, but its first price would fill it")
+            return
         has_entered = not order.get("protects") or order["protects"] in self.opened
         if not has_entered or not self.is_reached(order, price):
             return
@@ -155,14 +158,16 @@ class Executor:
 
     def fillable(self, order: Event, price: Decimal) -> tuple[Decimal, str]:
         """Return the maximum quantity that an order may fill at a price, and the reason for the limit."""
+        position = self.positions.get(order["instrument"], Decimal(0))
         if order.get("reduce_only"):
-            position = self.positions.get(order["instrument"], Decimal(0))
             return max(position if order["side"] == "sell" else -position, Decimal(0)), "no position left to close"
         stops = [o for o in self.open.values() if o.get("protects") == order["id"] and o["order_type"] == "stop"]
         if any(stop.get("trigger_price") and self.is_reached(stop, price) for stop in stops):
             return Decimal(0), "the price has passed its stop"
         if order.get("max_notional"):
-            return Decimal(order["max_notional"]) / price // LOT * LOT, "more would be worth more than max_notional"
+            held = max(position if order["side"] == "buy" else -position, Decimal(0))  # from earlier child orders
+            room = Decimal(order["max_notional"]) / price // LOT * LOT - held
+            return max(room, Decimal(0)), "more would be worth more than max_notional"
         return Decimal(order["quantity"]), ""
 
     def expire(self) -> None:

@@ -1,1 +1,1 @@
-"""How an entry reaches the market: at which venue, and in which orders. See docs/execution-styles.md."""
+"""How an approved entry is sent as child orders. See docs/execution-styles.md."""

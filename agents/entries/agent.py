@@ -47,13 +47,13 @@ class ScheduledOrders(Orders):
     # Start and end
 
     def on_trade_approved(self, event: TradeApproved) -> list[Event]:
-        """Start the schedule of an entry that has no limit of its own. An exit leaves out what was never sent."""
-        index, style = self.index_of[event.instrument], self._settings.style
+        """Start the schedule of an entry that has a style. An exit leaves out what was never sent."""
+        index = self.index_of[event.instrument]
         if event.reduce_only and self.state.schedules:
             answers = self.cancel_entries(event, "another side is called for", index, OTHER[event.side])
             quantity = min(event.quantity, self.at_stake(index, -SIGN[event.side]))
             return answers + (super().on_trade_approved(replace(event, quantity=quantity)) if quantity > ZERO else [])
-        if event.reduce_only or event.limit_price or style == "market":
+        if not event.style:
             return super().on_trade_approved(event)
         schedule = self.state.schedules[event.id] = Schedule(index=index, terms=event)
         self._reset_due()

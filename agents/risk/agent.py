@@ -12,8 +12,8 @@ from decimal import Decimal
 import msgspec
 
 from quorum.agents.agent import NEVER, Agent, Handler, Moves, State
-from quorum.agents.entries.routing import Router
 from quorum.agents.orders import Orders
+from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.money import CENT, ZERO, multiply, plain, to_cent, to_tick
 from quorum.agents.rules.order import SIGN
@@ -353,7 +353,8 @@ class Risk(Agent[RiskState]):
         rests_s = self.book.strategy.limit_expiry_s if sizing.limit_price else 0
         lasts_s = max(patience_s(self.limits, self.book.features.bar_s), rests_s)
         expires_at = self._sizer.priced_at(sizing.index) + lasts_s * NS_PER_S
-        return self.derive(approval_of(sizing, key, place_by, min(expires_at, LATEST_NS)), cause)
+        approval = approval_of(sizing, key, place_by, min(expires_at, LATEST_NS), self.book.execution.style)
+        return self.derive(approval, cause)
 
     def _reject(self, event: TradeProposed, denial: Denial) -> Event:
         return self._rejection(event, event.instrument, event.id, event.request, denial)

@@ -114,7 +114,7 @@ class Sizing(msgspec.Struct, kw_only=True):
         return self.manual.request if self.manual else ""
 
 
-def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int) -> TradeApproved:
+def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int, style: str) -> TradeApproved:
     """Return the approval of an entry as a draft for `Agent.derive`."""
     return TradeApproved(
         id="",
@@ -137,6 +137,7 @@ def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int)
         expires_at=expires_at,
         limit_price=sizing.limit_price,
         request=sizing.request,
+        style="" if style == "market" or sizing.limit_price else style,
         routes=sizing.routes,
     )
 

@@ -10,7 +10,7 @@ from quorum.api.trading.views import Order, OrderStatus, VenueOrder
 from quorum.replay.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.operations import AlertRaised
 
@@ -37,14 +37,20 @@ def order_of(timeline: Timeline, request: TradeRequested) -> Order:
     if rejection := next((each for each in since(TradeRejected) if each.request == request.id), None):
         limit = f" ({rejection.limit} {rejection.limit_value}".rstrip() + ")" if rejection.limit else ""
         return order(status="rejected", detail=f"Nothing was traded: {rejection.reason}{limit}.")
-    if approvals := {each.id: each.quantity for each in since(TradeApproved) if each.request == request.id}:
+    if approvals := {each.id: each for each in since(TradeApproved) if each.request == request.id}:
         sent = [each for each in since(OrderRequested) if each.approval in approvals and each.role in ("entry", "exit")]
         legs = [venue_order(timeline, each, each.limit_price) for each in sent]
         working = {each.id for each in sent if not any(map(ends_order, timeline.answers_to(each.id)))}
-        status: OrderStatus = "filled" if all(leg.filled >= leg.quantity for leg in legs) else "ended"
-        if working or len(sent) < len(approvals):  # orders may be read later than their approvals
-            status = "canceling" if any(each.order in working for each in since(CancelRequested)) else "working"
-        return order(status=status, detail=DETAILS[status], quantity=[*approvals.values()][-1], venue_orders=legs)
+        last, ends = [*approvals.values()][-1], since(ScheduleEnded)
+        is_running = last.style and all(each.approval != last.id for each in ends)
+        handled = {each.approval for each in sent} | {id for each in ends for id in (each.approval, each.cause)}
+        has_entered = last.reduce_only or sum(leg.filled for leg in legs if leg.role == "entry") >= last.quantity
+        has_exited = all(leg.filled >= leg.quantity for leg in legs if leg.role == "exit")
+        status: OrderStatus = "filled" if has_entered and has_exited else "ended"
+        if is_running or working or approvals.keys() - handled:  # orders may be read later than their approvals
+            is_canceling = not is_running and any(each.order in working for each in since(CancelRequested))
+            status = "canceling" if is_canceling else "working"
+        return order(status=status, detail=DETAILS[status], quantity=last.quantity, venue_orders=legs)
     if asked := next((each for each in since(ConfirmationRequested) if each.request == request.id), None):
         closes = f" It would close the present position of {asked.closes:f}." if asked.closes else ""
         detail = DETAILS["awaiting_confirmation"] + closes

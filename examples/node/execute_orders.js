@@ -87,21 +87,23 @@ function isReached(order, price) {
 
 // Returns the maximum quantity that an order may fill at a price, and the reason for the limit.
 function most(order, price) {
-  if (order.reduce_only) {
-    const position = (positions.get(order.instrument) ?? 0n) * (order.side === "buy" ? -1n : 1n);
-    return [position > 0n ? position : 0n, "no position left to close"];
-  }
+  const held = (positions.get(order.instrument) ?? 0n) * (order.side === "buy" ? 1n : -1n); // on the order's side
+  if (order.reduce_only) return [held < 0n ? -held : 0n, "no position left to close"];
   for (const [stop] of open.values()) {
     const isItsStop = stop.protects === order.id && stop.order_type === "stop";
     if (isItsStop && stop.trigger_price && isReached(stop, price)) return [0n, "the price has passed its stop"];
   }
   if (!order.max_notional) return [toUnits(order.quantity), ""];
-  const quantity = (toUnits(order.max_notional) * 10n ** BigInt(PLACES)) / price;
-  return [quantity - (quantity % LOT), "more would be worth more than max_notional"];
+  const quantity = (toUnits(order.max_notional) * 10n ** BigInt(PLACES)) / price - (held > 0n ? held : 0n);
+  return [quantity > 0n ? quantity - (quantity % LOT) : 0n, "more would be worth more than max_notional"];
 }
 
 // Fills as much of an order as it may trade at a price, once, and cancels the rest. This is where a venue would be.
 async function meet(order, partition, price) {
+  if (order.post_only && !opened.has(order.id) && isReached(order, price)) {
+    return say("OrderRejected", order, partition, "end", { reason: "post-only, but its first price would fill it" });
+  }
+  order.post_only = false; // from now on it rests
   const hasEntered = !order.protects || opened.has(order.protects);
   if (!hasEntered || !isReached(order, price)) return;
   const wanted = toUnits(order.quantity);

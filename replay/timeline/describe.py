@@ -68,7 +68,7 @@ def _verdict(e: verdicts.VerdictGiven) -> str:
 
 def _approval(e: decisions.TradeApproved) -> str:
     cuts = ", ".join(f"{each.limit} cut {number(each.before)} to {number(each.after)}" for each in e.clamps)
-    what = "an exit" if e.reduce_only else "an entry"
+    what = "an exit" if e.reduce_only else f"a {_words(e.style)} entry" if e.style else "an entry"
     venues = f", the best after fees ({'; '.join(map(describe_route, e.routes))})" if e.routes else ""
     return _with(f"Risk approved {what} to {e.side} {e.quantity:f} {e.instrument}{venues}", cuts)
 

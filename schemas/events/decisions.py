@@ -250,6 +250,8 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     limit_price: DecimalLevel | None = None
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
+    style: Label = ""
+    """The execution style, if the entry is sent as child orders. A `ScheduleEnded` then follows the last."""
     routes: Annotated[tuple[Route, ...], FEW] = ()
     """The venues that were compared, if the entry was routed. `instrument` was the cheapest."""
 

@@ -177,6 +177,13 @@ def _sent_late(case: Case) -> Iterator[str]:
     return (order for order, sent in case.orders.items() if 0 < case.requested(order).place_by < sent.at)
 
 
+def _post_only(case: Case) -> Iterator[Breach]:
+    for order, replies in case.replies_by_order.items():
+        for reply in replies if case.requested(order).post_only else ():
+            if isinstance(reply.answer, OrderFilled | OrderCanceled):
+                yield case.breach(order, "it is post-only and crosses the market: answer OrderRejected", reply)
+
+
 def _expiry(case: Case) -> Iterator[Breach]:
     late = set(_sent_late(case))
     for order, replies in case.replies_by_order.items():
@@ -256,6 +263,12 @@ RULES: tuple[Rule, ...] = (
         "an order that arrives after its place_by expires without being placed",
         _late,
         lambda case: any(map(case.answers, _sent_late(case))),
+    ),
+    Rule(
+        "post-only",
+        "a post-only order that would trade on arrival is rejected",
+        _post_only,
+        lambda case: any(case.requested(o).post_only and case.has_ended(o) for o in case.orders),
     ),
     Rule(
         "reduce-only",

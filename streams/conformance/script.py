@@ -119,6 +119,13 @@ def _late(player: Player) -> None:
     player.end()
 
 
+def _post_only(player: Player) -> None:
+    """Send a post-only order that would trade at once."""
+    player.begin("post-only")
+    order = player.order("buy", order_type="limit", limit_price=player.at(AWAY), post_only=True)
+    player.until(lambda case: case.has_ended(order))
+
+
 def _refusal(player: Player) -> None:
     """Send an order below the smallest lot: the venue refuses it, and the executor has to report that."""
     player.begin("too small")
@@ -236,6 +243,7 @@ _SCENARIOS: tuple[Callable[[Player], None], ...] = (
     _triggers,
     _expiry,
     _late,
+    _post_only,
     _refusal,
     _burst,
     _reduce_only,

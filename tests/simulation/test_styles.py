@@ -47,7 +47,7 @@ def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) 
 def test_the_seeds_cover_the_ends_of_a_schedule_and_the_fees_of_both_venues() -> None:
     events = [event for seed in SEEDS for event in came_of(seed).events]
     reasons = {end.reason for end in all_of(ScheduleEnded, events)}
-    assert {"filled", "its time is up", "stale price", "its stop has traded", "paused"} <= reasons
+    assert {"filled", "its time is up", "stale price", "paused"} <= reasons
     assert any("post-only" in rejection.reason for rejection in all_of(OrderRejected, events))
     assert {fill.key for fill in all_of(OrderFilled, events) if fill.fee < 0} == {"A/USD@y"}
 

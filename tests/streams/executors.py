@@ -60,6 +60,8 @@ class Honest:
             self.cancel(event)
         elif 0 < event.place_by < self.now:
             self.expire_late(event)
+        elif event.post_only:
+            self.place_post_only(event)
         elif event.quantity < LOT:
             self.publish(OrderRejected, event, "end", reason="too small")
         else:
@@ -68,6 +70,9 @@ class Honest:
     def place(self, order: OrderRequested) -> None:
         self.publish(OrderAccepted, order, "accepted")
         self.open[order.id] = order
+
+    def place_post_only(self, order: OrderRequested) -> None:
+        self.publish(OrderRejected, order, "end", reason="it would take")
 
     def expire_late(self, order: OrderRequested) -> None:
         """Expire an order that was decided at an outdated price."""
@@ -349,6 +354,13 @@ class NeverExpires(Honest):
         """Ignore the time."""
 
 
+class CancelsPostOnly(Honest):
+    """Passes on that its venue cancels a post-only order that would take."""
+
+    def place_post_only(self, order: OrderRequested) -> None:
+        self.publish(OrderCanceled, order, "end", reason="it would take")
+
+
 class PlacesWhatIsLate(Honest):
     def expire_late(self, order: OrderRequested) -> None:
         self.place(order)
@@ -475,6 +487,7 @@ BROKEN: dict[type[Honest], set[str]] = {
     ExpiresEarly: {"expiry"},
     ExpiresByCancel: {"expiry", "late"},
     NeverExpires: {"end"},
+    CancelsPostOnly: {"post-only", "unasked"},
     PlacesWhatIsLate: {"late"},
     RejectsWhatIsLate: {"late"},
     Forgets: {"restart", "trigger"},

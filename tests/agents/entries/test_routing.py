@@ -28,7 +28,7 @@ def routed(second: dict[str, Any] | None = None, style: str = "market", **sectio
     sections = {
         "execution": {"route": True, "style": style},
         "venue": {"fees": {"b": {"maker_bps": 12.0, "taker_bps": 2.0}}},
-        "strategy": {"mode": "advisory", "stop_atr": 20.0},
+        "strategy": {"mode": "advisory", "rule": "ema_cross", "stop_atr": 20.0},
     } | sections
     scene = Scene(make_book([A, {"id": B} | (second or {})], models=0, **sections))
     scene.send(clock(0))

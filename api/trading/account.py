@@ -94,7 +94,7 @@ def _position(held: InstrumentState, ticker: Ticker) -> Position:
 def _open_orders(timeline: Timeline, state: BookState) -> Iterator[Order]:
     """Yield the manual requests that wait for a person, or whose entry or exit is working."""
     approvals = (timeline.get(each.order.approval) for each in state.orders if each.order.role in ("entry", "exit"))
-    ids = {each.request for each in approvals if isinstance(each, TradeApproved)}
+    ids = {each.request for each in (*approvals, *state.schedules) if isinstance(each, TradeApproved)}
     for id in sorted(ids.union(each.request for each in state.confirmations)):
         if isinstance(request := timeline.get(id, ["control"]), TradeRequested):
             yield order_of(timeline, request)

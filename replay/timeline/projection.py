@@ -37,6 +37,7 @@ class Projection:
         self._entry_prices: dict[str, tuple[str, Decimal]] = {}
         """The last entry that filled and its first price, by instrument."""
         self._orders: dict[str, WorkingOrder] = {}
+        self._schedules: dict[str, decisions.TradeApproved] = {}
         self._breakers: dict[tuple[str, str], decisions.BreakerTripped] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -123,6 +124,7 @@ class Projection:
             orders=[replace(each, level=self._level(each.order)) for each in self._orders.values()],
             breakers=list(self._breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
+            schedules=list(self._schedules.values()),
             confirmations=list(self._confirmations.values()),
             flagged=[each for each in self._flagged.values() if each.expires_at >= now],
         )
@@ -248,6 +250,13 @@ class Projection:
         self._confirmations.pop(event.proposal, None)
         if not event.reduce_only:
             self._refusals.pop(event.instrument, None)
+        if event.style:
+            self._schedules[event.id] = event
+        for route in event.routes:
+            self._refusals.pop(route.instrument, None)
+
+    def on_schedule_ended(self, event: decisions.ScheduleEnded) -> None:
+        self._schedules.pop(event.approval, None)
 
     def on_trade_rejected(self, event: decisions.TradeRejected) -> None:
         self._confirmations.pop(event.proposal, None)
@@ -275,7 +284,10 @@ class Projection:
             return
         filled = working.filled
         if isinstance(event, execution.OrderFilled):
-            if working.order.role == "entry" and not filled:
+            last, _ = self._entry_prices.get(working.order.instrument, ("", None))
+            siblings = (each.order for each in self._orders.values() if each.order.approval == working.order.approval)
+            is_later_child = last and any(order.protects == last for order in siblings)
+            if working.order.role == "entry" and not filled and not is_later_child:
                 self._entry_prices[working.order.instrument] = event.order, event.price
             filled = add(filled, event.quantity)
         if execution.ends_order(event):
@@ -325,6 +337,7 @@ _HANDLERS: dict[type[Event], Callable[[Projection, Any], None]] = {
     decisions.RuleFailed: Projection.on_rule_failed,
     decisions.ConfirmationRequested: Projection.on_confirmation_requested,
     decisions.TradeApproved: Projection.on_trade_approved,
+    decisions.ScheduleEnded: Projection.on_schedule_ended,
     decisions.TradeRejected: Projection.on_trade_rejected,
     decisions.BreakerTripped: Projection.on_breaker_tripped,
     decisions.BreakerReset: Projection.on_breaker_reset,

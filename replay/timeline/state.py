@@ -16,6 +16,7 @@ from quorum.schemas.events.decisions import (
     NewsFlagged,
     PositionWanted,
     QuestionScreened,
+    TradeApproved,
     TradeRejected,
 )
 from quorum.schemas.events.execution import OrderRequested
@@ -96,6 +97,8 @@ class BookState(msgspec.Struct, frozen=True, kw_only=True):
     """Limits in `risk` that operators have changed."""
     instruments: list[InstrumentState]
     orders: list[WorkingOrder]
+    schedules: list[TradeApproved]
+    """Entries for which more child orders may follow."""
     breakers: list[BreakerTripped]
     questions: list[OpenQuestion]
     confirmations: list[ConfirmationRequested]

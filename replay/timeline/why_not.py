@@ -47,10 +47,12 @@ def why_not(timeline: Timeline, seq: int) -> WhyNot:
     """Return what kept a book from opening a position after a journal entry."""
     state, book = timeline.state_at(seq), timeline.book_at(seq)
     found = {}
-    for instrument, held in zip(book.instruments, state.instruments, strict=True):
+    for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
         obstacles = [*_halts(state, instrument), *_data(timeline, state, held)]
-        if busy := list(_busy(timeline, state, held)):
+        if busy := [each for k in listings for each in _busy(timeline, state, state.instruments[k])]:
             obstacles += busy
+        elif (lead := book.instruments[listings[0]].id) != instrument.id:
+            obstacles.append(Obstacle("venue", f"It is traded on the signal of {lead}.", setting="execution.route"))
         else:
             obstacles += [*_signals(timeline, book, instrument, held), *_setbacks(timeline, book, state, held)]
         found[instrument.id] = obstacles or [_waiting_for_rule(book, instrument, held)]
@@ -96,6 +98,9 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
             yield Obstacle(
                 "confirmation", f"{describe(asked)}.", asked.id, "" if asked.request else "risk.confirm_above_notional"
             )
+    for approval in state.schedules:
+        if approval.instrument == held.instrument:
+            yield _shown_by("venue", approval, "It is being sent step by step.", "execution.style")
     for working in state.orders:
         if working.order.instrument == held.instrument and working.order.role in ("entry", "exit"):
             then = "It waits for a fill." if working.is_accepted else "The venue has not accepted it yet."

@@ -31,8 +31,8 @@ def test_the_described_flow_matches_the_handlers() -> None:
 
 def test_the_described_answers_are_those_that_the_agents_build() -> None:
     text, built = pipeline.__doc__ or "", [agent for book in BOOKS for agent in Desk(book, REPLAY).agents]
-    modules = {agent.name: vars(sys.modules[type(agent).__module__]) for agent in built}
+    modules = {agent.name: [vars(sys.modules[kind.__module__]) for kind in type(agent).__mro__] for agent in built}
     answers = [(answer["agent"], answer["event"]) for answer in ANSWER.finditer(text)]
     assert len(answers) == text.count(" ─ ")
     for agent, event in answers:
-        assert event in modules[agent], (agent, event)
+        assert any(event in names for names in modules[agent]), (agent, event)

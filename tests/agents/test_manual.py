@@ -168,7 +168,7 @@ def test_a_waiting_request_can_be_withdrawn_but_not_swapped() -> None:
     second = scene.send(request(4, "short", needs_confirmation=True))
     assert only(TradeRejected, second).reason == "another request awaits confirmation"
     assert only(TradeRejected, scene.send(withdrawal(5, asked.request))).reason == "withdrawn"
-    assert "too late" in refusal(scene, confirm(5, asked.id))
+    assert "has no effect" in refusal(scene, confirm(5, asked.id))
 
 
 def test_a_withdrawal_cancels_the_rest_of_the_entry_and_keeps_the_stop() -> None:

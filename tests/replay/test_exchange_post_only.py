@@ -8,12 +8,18 @@ from quorum.replay.exchange.simulated import WOULD_TAKE
 from tests.replay.venue import FLAT, SECOND, Scene, bar, check_scene, order, quote, scenes, trade
 
 POSTED = [(0, replace(order("a", "buy", limit="100"), post_only=True))]
-REJECTED = [f"a rejected: {WOULD_TAKE}"]
+REJECTED = [f"a rejected at 0s: {WOULD_TAKE}"]
 
 
 @scenes(
     Scene("an ask at the limit would be taken", [quote(1, 99, 100)], POSTED, REJECTED),
-    Scene("inside a bar, the open stands for the price on arrival", [bar(0, "99 103 98 99")], POSTED, REJECTED, SECOND),
+    Scene(
+        "inside a bar, the open stands for the price on arrival",
+        [bar(0, "99 103 98 99")],
+        POSTED,
+        [f"a rejected at 1s: {WOULD_TAKE}"],
+        SECOND,
+    ),
     Scene(
         "trades at the limit go to the queue ahead, and one through it fills",
         [quote(1, 100, 101), trade(2, 100), trade(3, 100), trade(4, 99)],

@@ -146,7 +146,7 @@ MULTILINE = {
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
         TradeDeclined.reason KillSwitchPulled.reason NewsFlagged.claim NewsFlagged.excerpt TradeProposed.reason
-        TradeConfirmed.reason
+        TradeConfirmed.reason ScheduleEnded.reason
         TradeRejected.reason TextAccepted.reason TextRejected.reason RecordRefused.reason
         BookChangeRequested.reason BookRetirementRequested.reason BookChangeRefused.reason Vote.ignored
         TradeRequested.reason TradeWithdrawn.reason""",
@@ -156,6 +156,7 @@ NAME_CHARS = 512
 MAY_BE_EMPTY = """
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency
+    ScheduleEnded.reason Route.excluded TradeApproved.style
     TweetPosted.author TweetPosted.url NewsPublished.source NewsPublished.text NewsPublished.url
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256
     VerdictFailed.repeats ModelCallEnded.detail ModelCallEnded.reply ModelCallEnded.reply_sha256

@@ -129,10 +129,9 @@ class Strategy(Agent[StrategyState]):
                 state.signals[k, [BIAS, STRONG]] = bias_of(vote, self.book)
                 state.until[k] = vote.observed_at + self.bias_ttl
         state.signals[:, RETRY_AT] = 0
-        for instrument, listings in zip(before.instruments, before.listings, strict=True):
-            k = self.index_of.get(instrument.id)
-            if k is not None and len(listings) + len(self.listings[k]) > 2:  # noqa: PLR2004 # it was routed, or is now
-                state.signals[k, [ASKED, MANUAL]] = 0, k != self.listings[k][0]
+        if before.execution.route or self.book.execution.route:  # another listing may have the signal now
+            for k, listings in enumerate(self.listings):
+                state.signals[k, [ASKED, MANUAL]] = 0, k != listings[0]
         state.due = min(state.until.tolist())
 
     def handlers(self) -> Mapping[type[Event], Handler]:

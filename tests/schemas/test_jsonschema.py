@@ -101,9 +101,9 @@ def test_schemas_accept_decimals_only_as_well_formed_strings(path: str) -> None:
 
 
 def location_of(event: dict[str, Any], path: str) -> tuple[dict[str, Any], str]:
-    """Return the JSON object that contains the field (the event or its first clamp), and the field's name."""
+    """Return the JSON object that contains the field (the event or one of its parts), and the field's name."""
     name, field = path.split(".")
-    return (event["clamps"][0] if name == "Clamp" else event), field
+    return (event[f"{name.lower()}s"][0] if name in ("Clamp", "Route") else event), field
 
 
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=NAMES)

@@ -83,7 +83,7 @@ def test_a_chase_waits_for_the_cancel_and_sends_only_what_did_not_fill() -> None
     assert not orders_in(step(scene, 4, 102.0) + scene.send(filled(first["entry"], "99.99", "30", 4)))
     answers = scene.send(canceled(first["entry"], 4))
     second = orders_in(answers)
-    assert (second["entry"].quantity, second["entry"].limit_price) == (70, Decimal("101.98"))
+    assert (second["entry"].quantity, second["entry"].limit_price) == (Decimal(70), Decimal("101.98"))
     assert (second["stop"].trigger_price, second["target"].trigger_price) == (Decimal("94.99"), Decimal("119.99"))
     assert not cancels(answers)
     assert cancels(scene.send(expired(second["entry"], 5))) == {second["stop"].id, second["target"].id}
@@ -97,7 +97,7 @@ def test_a_fill_reported_after_its_cancel_is_protected_and_a_surplus_is_closed()
     assert cancels(answers) == {second.id}
     assert orders_in(answers)["stop"].protects == first["entry"].id
     answers = scene.send(filled(second, "100.98", "80"), filled(second, "100.98", "20", number=1))
-    assert [(order.role, order.quantity) for order in all_of(OrderRequested, answers)] == [("exit", 10), ("exit", 20)]
+    assert [f"{order.role} {order.quantity}" for order in all_of(OrderRequested, answers)] == ["exit 10", "exit 20"]
     assert only(BreakerTripped, answers).rule == "invariant"
 
 

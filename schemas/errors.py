@@ -13,6 +13,7 @@ QuorumError
 ├── NotFoundError     a request names a book or an event that does not exist
 ├── KafkaError        a Kafka cluster cannot be reached, or a setting is invalid
 ├── StoppedError      an agent raised an exception: the book stopped and skipped nothing
+├── ReplacedError     another executor has taken over an account
 └── DivergedError     a rebuilt log differs from the recorded one
 """
 
@@ -102,6 +103,12 @@ class StoppedError(QuorumError):
         """Create the error. `event` is the id of the event that `agent` failed on, `seq` its journal position."""
         self.agent, self.event, self.seq, self.reason = agent, event, seq, reason
         super().__init__(f"the book has stopped at journal entry {seq}: agent {agent} failed on {event}: {reason}")
+
+
+class ReplacedError(QuorumError):
+    """Another executor has taken over a book's account. A supervisor should not restart this one."""
+
+    exit_code = 8
 
 
 class DivergedError(QuorumError):

@@ -43,7 +43,7 @@ def listed() -> None:
     """
     from quorum.cli.cluster import cluster
 
-    books = _registry(cluster()).books
+    books = loaded_registry(cluster()).books
     for book in books:
         sys.stdout.write(f"{book.name}  {', '.join(instrument.id for instrument in book.instruments)}\n")
     if not books:
@@ -65,7 +65,7 @@ def show(book: Annotated[str, BOOK]) -> None:
     from quorum.strategies.library import library
 
     names = {code: name for name, code in library().items()}
-    running = msgspec.to_builtins(_running(_registry(cluster()), book))
+    running = msgspec.to_builtins(running_book(loaded_registry(cluster()), book))
     settings = with_code_as(running, lambda code: names.get(code) or _path_of(code))
     data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
 
@@ -114,7 +114,7 @@ def plan(files: Annotated[list[Path], FILES]) -> None:
     from quorum.cli.cluster import cluster
 
     kafka = cluster()
-    changes_of(kafka, _registry(kafka), [load_book(file) for file in files])
+    changes_of(kafka, loaded_registry(kafka), [load_book(file) for file in files])
 
 
 @commands.command("apply")
@@ -137,7 +137,7 @@ def apply(
 
     kafka = cluster()
     books = [load_book(file) for file in files]
-    changed = changes_of(kafka, _registry(kafka), books)
+    changed = changes_of(kafka, loaded_registry(kafka), books)
     confirm(changed, yes=yes)
     trust_books(books)
     for book in changed:
@@ -162,7 +162,7 @@ def retire(
     from quorum.streams.ops.changes import present_state
 
     kafka = cluster()
-    _running(_registry(kafka), book)
+    running_book(loaded_registry(kafka), book)
     desk = present_state(kafka, book).running.desk
     refusal = retirement_refusal(book, held_by(desk)) if desk is not None else ""
     if refusal:
@@ -190,8 +190,8 @@ def rename(
     from quorum.streams.ops.changes import present_state
 
     kafka = cluster()
-    registry = _registry(kafka)
-    settings = _running(registry, book)
+    registry = loaded_registry(kafka)
+    settings = running_book(registry, book)
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
     desk = present_state(kafka, book).running.desk
@@ -204,7 +204,8 @@ def rename(
     request(renamed, operator, f"renamed from {book}", wait_s)
 
 
-def _registry(kafka: Kafka) -> Registry:
+def loaded_registry(kafka: Kafka) -> Registry:
+    """Return the books that run now."""
     from quorum.streams.journal.registry import Registry
 
     registry = Registry(kafka)
@@ -213,7 +214,8 @@ def _registry(kafka: Kafka) -> Registry:
     return registry
 
 
-def _running(registry: Registry, name: str) -> Book:
+def running_book(registry: Registry, name: str) -> Book:
+    """Return the settings of a running book. Raises QuorumError if there is none of that name."""
     found = {book.name: book for book in registry.books}
     if name not in found:
         retired = " (it has been retired)" if name in registry.retired else ""

@@ -1,4 +1,4 @@
-"""`quorum live`, `quorum worker`, `quorum export`: run books on Kafka and export their logs."""
+"""`quorum live` and `quorum worker`: run books on Kafka."""
 
 from __future__ import annotations
 
@@ -12,6 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
+from quorum.cli.venue.executing import AccountOptions, execute
+from quorum.cli.live.export import export
+from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -70,6 +73,7 @@ def live(
     every_s: Every = 60.0,
     executor: Executor = "paper",
     yes: Yes = False,
+    shadow: Annotated[bool, typer.Option("--shadow", help="Run paper copies, named NAME-shadow, instead.")] = False,
 ) -> None:
     """Trade live, with all roles in one process.
 
@@ -91,7 +95,7 @@ def live(
 
     archiving = _ArchiverOptions(lake, every_s, ()) if lake else None
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
-    _run(roles, name, port, host, start, archiving, _BookFiles(books, yes), warm_up)
+    _run(roles, name, port, host, start, archiving, _BookFiles(books, yes, shadow), warm_up)
 
 
 def worker(
@@ -116,12 +120,22 @@ def worker(
     per_day_usd: Annotated[
         str, typer.Option(help="Spending cap for Comprehend per UTC day.", metavar="USD", show_default=False)
     ] = "",
+    venue: VenueName = "",
+    confirm: Confirm = "",
+    url: Url = "",
+    cannot_withdraw: CannotWithdraw = False,
+    shadow: Shadow = False,
 ) -> None:
     """Run one role of live trading, to spread it over machines.
 
     Workers of the same role share its work; a feed has one worker. Workers read from Kafka which books to run; `quorum
     books apply BOOK.yaml` starts one. A worker runs a book's Python files only if they are trusted on its machine: pass
     BOOK.yaml to trust the files that it names.
+
+    The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/venues.md), and exits with
+    code 8 when another takes over.
+
+    Example: quorum worker executor real.yaml --venue binance
 
     Example: quorum worker desk --worker desk-1
 
@@ -136,39 +150,46 @@ def worker(
     Example: quorum worker feed binance --feeds feeds.yaml
     """
     paid = _comprehend_options(role, comprehend, per_day_usd)
+    if (venue or confirm or url or cannot_withdraw or shadow) and not (role == "executor" and subject and venue):
+        raise QuorumError("the options of an account need `quorum worker executor BOOK.yaml --venue NAME`")
+    _check_options(role, subject, feeds, lake, topics)
     if role == "feed":
         from quorum.cli.live.feeding import run_feed
 
         run_feed([subject] if subject else [], feeds, name, port, host)
-        return
+    elif role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
+        _run((), name, port, host, start, _ProcessorOptions(role, paid))
+    elif role == "archiver":
+        _run((), name, port, host, start, _ArchiverOptions(lake, every_s, _known(topics or [])))
+    elif venue:
+        execute(Path(subject), AccountOptions(venue, url, confirm, cannot_withdraw, shadow), name, port, host)
+    else:
+        if subject:
+            _trust(Path(subject), role)
+        _run((role,), name, port, host, start, None)
+
+
+def _check_options(role: str, subject: str, feeds: Path | None, lake: str, topics: list[str] | None) -> None:
+    """Raise QuorumError if an option belongs to another role."""
     if subject and role in ("archiver", "bars", "sentiment"):
         raise QuorumError(
             f"unexpected argument {subject} for {role}; to start a book, run `quorum books apply BOOK.yaml`"
         )
-    if feeds is not None:
+    if feeds is not None and role != "feed":
         raise QuorumError(f"--feeds applies only to `quorum worker feed NAME`; omit it for {role}")
-    if role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
-        if lake or topics:
-            raise QuorumError(f"--lake and --topics apply only to the archiver; omit them for {role}")
-        _run((), name, port, host, start, _ProcessorOptions(role, paid))
-        return
-    if role == "archiver":
-        if not lake:
-            raise QuorumError("the archiver needs a lake; add --lake FOLDER or --lake s3://BUCKET/PREFIX")
-        _run((), name, port, host, start, _ArchiverOptions(lake, every_s, _known(topics or [])))
-        return
-    if lake or topics:
+    if role == "archiver" and not lake:
+        raise QuorumError("the archiver needs a lake; add --lake FOLDER or --lake s3://BUCKET/PREFIX")
+    if role != "archiver" and (lake or topics):
         raise QuorumError(f"--lake and --topics apply only to the archiver; omit them for {role}")
-    if subject:
-        _trust(Path(subject))
-    _run((role,), name, port, host, start, None)
 
 
-def _trust(path: Path) -> None:
+def _trust(path: Path, role: str) -> None:
     """Trust the Python files of the book that was given to a worker."""
     from quorum.cli.book.files import load_book, trust_books
 
     book = load_book(path)
+    if role == "executor" and book.accounts:
+        raise QuorumError(f"the paper executor ignores books with accounts; add --venue {min(book.accounts)}")
     trust_books([book])
     files = ", ".join(map(str, book.code)) or "none"
     sys.stdout.write(f"trusted Python files: {files}; to start or change the book, run `quorum books apply {path}`\n")
@@ -200,6 +221,7 @@ def _comprehend_options(role: str, comprehend: bool, per_day_usd: str) -> _Compr
 class _BookFiles(NamedTuple):
     paths: list[Path]
     yes: bool
+    shadow: bool
 
 
 class _ProcessorOptions(NamedTuple):
@@ -234,6 +256,7 @@ def _run(
     warm_up: str = "",
 ) -> None:
     from quorum.cli.book.files import load_book
+    from quorum.streams.executor.shadow import shadow_of
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.denials import await_rights
@@ -244,6 +267,8 @@ def _run(
     from quorum.streams.shutdown import stop_on_signal
 
     books = [load_book(path) for path in files.paths] if files else []
+    if files and files.shadow:
+        books = [shadow_of(book) for book in books]
     keys = _keys_of(books) if "gateway" in roles else []
     kafka = kafka_from()
     user: User = options.role if isinstance(options, _ProcessorOptions) else "archiver"
@@ -338,28 +363,3 @@ def _archiver(options: _ArchiverOptions, kafka: Kafka, health: Health, name: str
     return Archiver(kafka, store, health=health, topics=options.topics, every_s=options.every_s, worker=name)
 
 
-def export(
-    book: Annotated[str, typer.Argument(help="The book's name.", metavar="BOOK")],
-    out: Annotated[Path, typer.Option(help="Folder to write; an existing run there is replaced.")],
-) -> None:
-    """Write a live book's log to a folder, for `quorum audit`.
-
-    Example: quorum export btc --out runs/live && quorum audit runs/live
-    """
-    from quorum.cli.cluster import cluster
-    from quorum.replay.rundir import new_run
-    from quorum.streams.kafka.lag import bounds_of
-    from quorum.streams.kafka.settings import partition_of
-    from quorum.streams.kafka.wire import PROGRESS
-    from quorum.streams.lake.export import export as write
-
-    if book.endswith((".yaml", ".yml")):
-        raise QuorumError(f"{book} is a file; use the book's name, as shown by `quorum books list`")
-    kafka = cluster()
-    bounds_of(kafka, [(PROGRESS, partition_of(book))])  # fails before the folder is replaced if no cluster answers
-    with new_run(out) as folder:
-        done = write(kafka, book, folder)
-    sys.stdout.write(
-        f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
-        f" ({done.doubles:,} duplicates ignored), log_sha256 {done.log_sha256}\n"
-    )

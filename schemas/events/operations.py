@@ -55,7 +55,7 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):
-    """The executor of one of a book's accounts is running. It reports every few seconds; `key` is `BOOK/VENUE`."""
+    """The executor of one of a book's accounts is running. It reports every 5 s; `cause` identifies the process."""
 
     venue: Name
     problem: Note = ""

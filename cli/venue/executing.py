@@ -1,0 +1,78 @@
+"""`quorum worker executor BOOK.yaml --venue NAME`: the only command that trades real money."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+import typer
+
+from quorum.cli.venue.options import chosen
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
+
+
+class AccountOptions(NamedTuple):
+    """What the operator said about the account."""
+
+    venue: str
+    url: str
+    confirm: str
+    cannot_withdraw: bool
+    shadow: bool
+
+
+def execute(path: Path, options: AccountOptions, worker: str, port: int, host: str) -> None:
+    """Run the executor of one account until a signal stops it."""
+    from quorum.cli.book.files import load_book
+    from quorum.connectors.venues.credentials import credentials_of
+    from quorum.connectors.venues.opening import open_venue
+    from quorum.streams.executor.shadow import run_shadow
+    from quorum.streams.executor.worker import VenueExecutor, require_safe
+    from quorum.streams.kafka.admin import create_topics
+    from quorum.streams.kafka.denials import await_rights
+    from quorum.streams.kafka.settings import kafka_from
+    from quorum.streams.monitoring import logs
+    from quorum.streams.monitoring.health import Health, serve
+    from quorum.streams.shutdown import stop_on_signal
+
+    book = load_book(path)
+    name = chosen(book, options.venue)
+    credentials, kafka = credentials_of(book.accounts[name]), kafka_from()
+    if not options.shadow:
+        _confirm(book, options)
+    worker = worker or f"{book.name}@{name}"
+    logs.configure(worker, secrets=[kafka.password, *credentials.secrets])
+    health = Health(worker)
+    with (
+        closing(open_venue(book, name, credentials, options.url)) as venue,
+        stop_on_signal() as stopping,
+        serve(health, port, host),
+    ):
+        if not options.shadow:
+            require_safe(book, name, venue, cannot_withdraw=options.cannot_withdraw)
+        create_topics(kafka)
+        if options.shadow:
+            health.running("shadow")
+            run_shadow(kafka, book, name, venue, stopping)
+        elif await_rights(kafka, ["venue"], health, stopping):
+            VenueExecutor(kafka, book, name, venue, health).run(stopping)
+
+
+def _confirm(book: Book, options: AccountOptions) -> None:
+    """Raise QuorumError unless the operator has typed the book's name."""
+    typed, account = options.confirm, book.accounts[options.venue]
+    if not typed and sys.stdin.isatty():
+        typer.echo(
+            f"{book.name} will trade REAL MONEY in the account {account.name}{options.url and f' at {options.url}'}.\n"
+            f"Limits in {book.currency}: {account.max_order_notional:,f} per order, {account.max_position_notional:,f}"
+            f" per position, {account.max_daily_loss:,f} loss per day; {account.max_orders_per_day:,} entries per day.",
+            err=True,
+        )
+        typed = typer.prompt("Type the book's name to start", err=True)
+    if typed != book.name:
+        raise QuorumError("trading real money needs the book's name: type it when asked, or add --confirm NAME")

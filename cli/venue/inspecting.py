@@ -1,0 +1,99 @@
+"""`quorum venue check` and `quorum reconcile`: read an account, and change nothing."""
+
+from __future__ import annotations
+
+import sys
+import time
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+from collections import Counter
+from contextlib import closing
+
+import typer
+
+from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
+from quorum.cli.live.books import loaded_registry, running_book
+from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from quorum.schemas.base import Event
+
+
+def check(path: BookFile, venue: VenueName = "", url: Url = "", cannot_withdraw: CannotWithdraw = False) -> None:
+    """Check an account against a book, without placing anything.
+
+    Checks key, permissions, clock, lot and tick sizes, multipliers, fees, balances and open orders. Needs no Kafka.
+    Exits with 1 if a check is `failed` (the venue would reject orders) or `unsafe` (no executor would start).
+
+    The keys of the exchange binance are in QUORUM_VENUE_BINANCE_KEY and QUORUM_VENUE_BINANCE_SECRET.
+
+    Example: quorum venue check real.yaml
+    """
+    from quorum.cli.book.files import load_book
+    from quorum.connectors.venues.credentials import credentials_of
+    from quorum.connectors.venues.opening import open_venue
+    from quorum.streams.executor.checks import check_holdings, check_setup
+
+    book = load_book(path)
+    name, verdicts = chosen(book, venue), set()
+    with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
+        setup = check_setup(book, name, opened, cannot_withdraw=cannot_withdraw)
+        for subject, verdict, text in chain(setup, check_holdings(book, name, opened)):
+            sys.stdout.write(f"{verdict:8}{subject}: {text}\n")
+            verdicts.add(verdict)
+    if verdicts & {"failed", "unsafe"}:
+        raise typer.Exit(1)
+
+
+def reconcile(
+    which: Annotated[str, typer.Argument(help="The executor's file, or a running book's name.", metavar="BOOK")],
+    venue: VenueName = "",
+    url: Url = "",
+) -> None:
+    """Compare a running book with its account, and say what to do about each difference.
+
+    Only reads, so the executor can keep running. Exits with 1 if they differ. An order that is under way may show as a
+    difference; run it again to be sure.
+
+    Example: quorum reconcile real.yaml
+    """
+    from quorum.cli.book.files import load_book
+    from quorum.cli.cluster import cluster
+    from quorum.connectors.venues.credentials import credentials_of
+    from quorum.connectors.venues.opening import open_venue
+    from quorum.streams.executor.checks import disagreement
+    from quorum.streams.executor.driver import compare
+    from quorum.streams.executor.topics import history
+
+    kafka = cluster()
+    registry = loaded_registry(kafka)
+    book = load_book(Path(which)) if "." in which else running_book(registry, which)
+    name = chosen(book, venue)
+    if reason := disagreement(book, name, registry):
+        raise BookError(reason)
+    account = book.accounts[name]
+    with closing(open_venue(book, name, credentials_of(account), url)) as opened:
+        differences, missed = compare(book.name, account, opened, history(kafka, book.name)[0], time.time_ns)
+    unbooked = list(filter(None, map(_unbooked, missed)))
+    for difference in differences:
+        sys.stdout.write(f"{difference.kind}: {difference.text}\n  what to do: {difference.advice}\n")
+    for text in unbooked:
+        sys.stdout.write(f"not booked: {text}\n  what to do: let the executor run; it books this\n")
+    if differences or unbooked:
+        raise typer.Exit(1)
+    sys.stdout.write(f"{book.name} and {name} agree; if a difference halted it: `quorum control resume {book.name}`\n")
+
+
+def _unbooked(event: Event) -> str:
+    """Describe an event that would change the book's position or cash; return an empty string for any other."""
+    from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
+
+    match event:
+        case OrderFilled():
+            return f"{event.side} {event.quantity:f} {event.key} at {event.price:f}, order {event.order}"
+        case FundingPaid():
+            return f"funding of {event.amount:f} for {event.key}"
+        case PositionAdjusted():
+            return f"an adjustment of {event.quantity:f} {event.key}"
+    return ""

@@ -1,0 +1,38 @@
+"""Options of the commands that open an account."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
+
+BookFile = Annotated[Path, typer.Argument(help="A book with `accounts`.", metavar="BOOK.yaml")]
+VenueName = Annotated[str, typer.Option("--venue", help="One of the book's `accounts`.", metavar="NAME")]
+Url = Annotated[
+    str,
+    typer.Option("--url", help="Address of a test venue, TWS or MetaTrader bridge. It gets the keys.", metavar="URL"),
+]
+Confirm = Annotated[str, typer.Option(help="The book's name, to trade real money without being asked.", metavar="BOOK")]
+CannotWithdraw = Annotated[
+    bool, typer.Option("--key-cannot-withdraw", help="You have checked this, at a venue that does not say.")
+]
+Shadow = Annotated[
+    bool, typer.Option("--shadow", help="Send nothing; log what would be sent for `quorum live --shadow`.")
+]
+
+
+def chosen(book: Book, venue: str) -> str:
+    """Return the venue that was named, or the book's only one. Raises BookError."""
+    if not book.accounts:
+        raise BookError(f"{book.name} has no `accounts`, so it trades on paper; see docs/venues.md")
+    if not venue and len(book.accounts) == 1:
+        return min(book.accounts)
+    if venue not in book.accounts:
+        raise BookError(f"--venue must name one of the accounts of {book.name}: {', '.join(book.accounts)}")
+    return venue

@@ -1,0 +1,141 @@
+"""Compares a book's file with its account and with the running book. Nothing here changes anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.schemas.book.contradictions import DOLLARS
+from quorum.agents.rules.changes import sharing_refusal
+from quorum.connectors.venues.opening import instruments_at
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.book.account import Account
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.venue import Access, Holdings, Market
+from quorum.streams.journal.registry import Registry
+
+MAX_SKEW_MS = 1_000
+Verdict = Literal["ok", "warning", "failed", "unsafe"]
+"""`failed`: the venue would reject orders. `unsafe`: no executor starts. Few things are unsafe, because an open position
+needs its executor."""
+
+
+class Finding(NamedTuple):
+    """The result of one check. Unless it is `ok`, the text says what to do."""
+
+    subject: str
+    verdict: Verdict
+    text: str
+
+
+def _found(subject: str, fact: str, otherwise: Verdict, advice: str, *, is_ok: bool) -> Finding:
+    return Finding(subject, "ok", fact) if is_ok else Finding(subject, otherwise, f"{fact}; {advice}")
+
+
+def check_setup(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[Finding]:
+    """Check key, clock and instruments. `cannot_withdraw` is the operator's word, for a venue that does not say."""
+    yield from _check_access(venue.access(), cannot_withdraw=cannot_withdraw)
+    markets = {market.instrument: market for market in venue.markets()}
+    for instrument in instruments_at(book, name):
+        yield from _check_market(instrument, markets[instrument.id])
+        yield from _check_costs(book, markets[instrument.id])
+
+
+def _check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[Finding]:
+    if access.can_trade is None:
+        yield Finding("key", "warning", "the venue does not say whether it may trade; the first order will show")
+    else:
+        fact = "may trade" if access.can_trade else "may not trade"
+        yield _found("key", fact, "unsafe", "allow it at the venue", is_ok=access.can_trade)
+    if access.can_withdraw is None:
+        advice = "make sure on its website that it cannot, then add --key-cannot-withdraw"
+        yield _found("key", "the venue does not say whether it can withdraw", "unsafe", advice, is_ok=cannot_withdraw)
+    else:
+        fact = "can withdraw funds" if access.can_withdraw else "cannot withdraw"
+        yield _found("key", fact, "unsafe", "create one that can only trade", is_ok=not access.can_withdraw)
+    skew = access.clock_skew_ms
+    fact = "the venue does not tell its time" if skew is None else f"{skew:+} ms from the venue's"
+    yield _found("clock", fact, "warning", "check NTP", is_ok=skew is not None and abs(skew) <= MAX_SKEW_MS)
+    for problem in access.problems:
+        yield Finding("account", "unsafe", problem)
+
+
+def _check_market(ours: Instrument, market: Market) -> Iterator[Finding]:
+    kind = "spot" if market.kind == "margin" else market.kind
+    rules: tuple[tuple[str, object, bool, Verdict], ...] = (
+        ("kind", kind, ours.kind == kind, "warning" if market.kind == "margin" else "failed"),
+        ("multiplier", market.multiplier, ours.multiplier == market.multiplier, "unsafe"),
+        ("lot_size", market.lot_size, not ours.lot_size % market.lot_size, "failed"),
+        ("tick_size", market.tick_size, not ours.tick_size % market.tick_size, "failed"),
+        ("min_notional", market.min_notional, ours.min_notional >= market.min_notional, "failed"),
+    )
+    for setting, theirs, fits, otherwise in rules:
+        fact = f"{setting} is {_shown(getattr(ours, setting))}, at the venue {_shown(theirs)}"
+        yield _found(ours.id, fact, otherwise, "use the venue's", is_ok=fits)
+    if market.kind == "spot":
+        yield _found(ours.id, "cannot be sold short", "failed", "set `shortable: false`", is_ok=not ours.shortable)
+    if not market.has_stops:
+        yield Finding(ours.id, "warning", "stops cannot rest at this venue; they work only while the executor runs")
+
+
+def _check_costs(book: Book, market: Market) -> Iterator[Finding]:
+    if market.quote != book.currency:
+        verdict: Verdict = "warning" if {market.quote, book.currency} <= DOLLARS else "unsafe"
+        yield Finding(market.instrument, verdict, f"is quoted in {market.quote}; set the book's `currency` to that")
+    for setting in ("maker_bps", "taker_bps"):
+        ours, theirs = Decimal(str(getattr(book.venue, setting))), getattr(market, setting)
+        fact = f"{setting} is {_shown(ours)}, at the venue {_shown(theirs)}"
+        advice = "backtests may look too good"
+        yield _found(market.instrument, fact, "warning", advice, is_ok=theirs is not None and ours >= theirs)
+
+
+def check_holdings(book: Book, name: str, venue: Venue) -> Iterator[Finding]:
+    """Check that the account is ready for a book that has not traded yet."""
+    holdings = venue.holdings()
+    markets, account = venue.markets(), book.accounts[name]
+    traded = "if the book has traded, use `quorum reconcile`"
+    for currency in sorted({market.quote for market in markets}):
+        balance = holdings.balances.get(currency, Decimal(0))
+        fact = f"{_shown(balance)} {currency}, the book's cash is {_shown(book.cash)}"
+        yield _found("balance", fact, "warning", "sizes and limits follow from `cash`", is_ok=balance >= book.cash)
+    for market in markets:
+        id = market.instrument
+        held = holdings.positions.get(id, Decimal(0))
+        is_flat = abs(held - account.other_holdings.get(id, 0)) < market.lot_size
+        advice = f"close it or list it in `other_holdings`; {traded}"
+        yield _found(id, f"the account holds {_shown(held)}", "warning", advice, is_ok=is_flat)
+        lot_value = max(market.min_quantity, market.lot_size) * market.multiplier * venue.quote(id).ask
+        least = max(lot_value, market.min_notional)
+        fits = least <= min(account.max_order_notional, account.max_position_notional)
+        yield _found(id, f"the smallest order is worth {least:,.2f}", "failed", "raise the limits", is_ok=fits)
+    orders = len(venue.open_orders())
+    yield _found("orders", f"{orders} open", "warning", f"cancel them; {traded}", is_ok=not orders)
+
+
+def _shown(value: object) -> str:
+    return f"{value.normalize():f}" if isinstance(value, Decimal) else str(value or "unknown")
+
+
+def disagreement(file: Book, name: str, registry: Registry) -> str:
+    """Return why the orders of the running book must not go to the file's account, or an empty string."""
+    running = next((book for book in registry.books if book.name == file.name), None)
+    if running is None:
+        return f"no book {file.name} is running; start it with `quorum live` or `quorum books apply`"
+    if not running.accounts:
+        return f"the running book {file.name} trades on paper; give the book with the account a new name"
+    if _terms(running, name) != _terms(file, name):
+        return (
+            f"the file and the running book {file.name} differ in the account or instruments at {name}; see"
+            " `quorum books plan`, apply the file, and start the executor with it"
+        )
+    began = registry.started_at  # a later book must not keep the first one's executor from restarting
+    return sharing_refusal(running, [book for book in registry.books if began(book.name) <= began(file.name)])
+
+
+def _terms(book: Book, name: str) -> object:
+    account = book.accounts.get(name)
+    instruments = {each.id: replace(each, closing=False) for each in instruments_at(book, name)}
+    return account and account.name, book.currency, instruments

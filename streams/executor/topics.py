@@ -1,0 +1,135 @@
+"""An executor's side of Kafka: a book's history, its new orders, and the exclusive right to answer them.
+
+Every placement is committed to `fills` before it is sent, under one transactional id per book and venue. An executor
+that opens the id therefore finds everything that its predecessor may still send, and the predecessor can add nothing.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
+from logging import getLogger
+from typing import cast
+
+from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+
+from quorum.agents.executor.messages import Request
+from quorum.schemas.base import Event
+from quorum.schemas.codec import decode, encode
+from quorum.schemas.errors import KafkaError, RefusedError
+from quorum.schemas.events.operations import ExecutorReported
+from quorum.schemas.topics import TOPIC_OF
+from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import RETRY_S, newest_first, read_back, read_own
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
+from quorum.streams.kafka.wire import EXECUTORS, FILLS, ORDERS, headers_of, key_of
+from quorum.streams.monitoring import metrics
+
+MAX_POLL_RECORDS = 500
+SETTLE_S = 60.0
+"""How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
+log = getLogger("quorum.executor")
+
+
+def history(kafka: Kafka, book: str) -> tuple[list[Event], int]:
+    """Return a book's orders followed by its fills, and the next offset of `orders`. Raises KafkaError."""
+    partition = partition_of(book)
+    for (topic, _), (low, _) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
+        if low:
+            raise KafkaError(f"topic {topic} has lost its first {low:,} offsets; restore it with `quorum restore`")
+    _await_commits(kafka, FILLS, partition)
+    answers = list(read_back(kafka, FILLS, partition, 0))  # first, so that none answers an order that is not read
+    orders = list(read_back(kafka, ORDERS, partition, 0))
+    fills = (event for each in answers if (event := read_own(each.value(), Event)) and _belongs(event, FILLS, book))
+    return [*_requests(orders, book), *fills], cast("int", orders[-1].offset()) + 1 if orders else 0
+
+
+def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:
+    """Return the last report of any executor of this book and venue."""
+    _await_commits(kafka, EXECUTORS, 0)
+    for block in newest_first(kafka, EXECUTORS, 0):
+        for message in reversed(block):
+            report = read_own(message.value(), ExecutorReported)
+            if report is not None and (report.book, report.venue) == (book, venue):
+                return report
+    return None
+
+
+def _await_commits(kafka: Kafka, topic: str, partition: int) -> None:
+    """Wait until all that is committed can be read. Another book's open transaction hides every record after it."""
+    with closing(Consumer(kafka.consumer("reader") | {"isolation.level": "read_uncommitted"})) as consumer:
+        _, written = consumer.get_watermark_offsets(TopicPartition(kafka.name(topic), partition), TIMEOUT_S)
+    until = time.monotonic() + SETTLE_S
+    while bounds_of(kafka, [(topic, partition)])[topic, partition][1] < written:
+        if time.monotonic() > until:
+            raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; stop its writer")
+        time.sleep(RETRY_S)
+
+
+def _belongs(event: Event, topic: str, book: str) -> bool:
+    return event.book == book and TOPIC_OF[type(event)] == topic
+
+
+def _requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
+    for message in messages:
+        if (error := message.error()) is not None:
+            raise KafkaException(error)
+        try:
+            event = decode(message.value() or b"")
+        except RefusedError as refusal:
+            log.warning("ignored a record that is no order", extra={"offset": message.offset(), "error": str(refusal)})
+            continue
+        if _belongs(event, ORDERS, book):
+            yield cast("Request", event)
+
+
+class Orders:
+    """Follows a book's orders and cancels."""
+
+    def __init__(self, kafka: Kafka, book: str, offset: int) -> None:
+        self._book = book
+        self._consumer = Consumer(kafka.consumer("reader"))
+        self._consumer.assign([TopicPartition(kafka.name(ORDERS), partition_of(book), offset)])
+
+    def poll(self, wait_s: float) -> list[Request]:
+        """Return the new requests as soon as there is one. Raises KafkaException."""
+        first = self._consumer.poll(wait_s)
+        messages = [] if first is None else [first, *self._consumer.consume(MAX_POLL_RECORDS, 0)]
+        return list(_requests(messages, self._book))
+
+    def close(self) -> None:
+        self._consumer.close()
+
+
+class FencedLog:
+    """The driver's log. Opening it fences off every earlier executor of the book and venue."""
+
+    def __init__(self, kafka: Kafka, book: str, venue: str) -> None:
+        self._kafka, self._book = kafka, book
+        self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
+        self.orders_end = 0
+        """Offset in `orders` up to which `read` has come."""
+
+    def read(self) -> list[Event]:
+        events, self.orders_end = history(self._kafka, self._book)
+        return events
+
+    def append(self, events: Sequence[Event]) -> None:
+        self._commit(FILLS, partition_of(self._book), events)
+        metrics.executed(events)
+
+    def report(self, report: ExecutorReported) -> None:
+        """Write a sign of life. Like `append`, it raises KafkaException once another executor has taken over."""
+        self._commit(EXECUTORS, 0, [report])
+
+    def _commit(self, topic: str, partition: int, events: Sequence[Event]) -> None:
+        producer, name = self._producer, self._kafka.name(topic)
+        try:
+            producer.begin_transaction()
+            for event in events:
+                producer.produce(name, encode(event), key_of(event), partition, headers=headers_of(event))
+            producer.commit_transaction(TIMEOUT_S)
+        except SystemError as error:  # Python wraps the client's fatal error if a log callback follows it
+            raise KafkaError(f"{name} cannot be written: {error.__cause__}") from None

@@ -1,0 +1,175 @@
+"""The live executor of one book at one venue: runs the driver on Kafka, and says how it is doing.
+
+It keeps nothing but what the topics contain. After any failure of Kafka it starts over from them, unless another
+executor has taken over meanwhile.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from contextlib import closing
+from logging import getLogger
+
+from confluent_kafka import KafkaException
+from prometheus_client import Gauge
+
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import NS_PER_S, derived_event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError, KafkaError, ReplacedError, VenueError
+from quorum.schemas.events.operations import ExecutorReported
+from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.streams.executor.checks import check_setup, disagreement
+from quorum.streams.executor.driver import Driver
+from quorum.streams.executor.topics import FencedLog, Orders, newest_report
+from quorum.streams.journal.registry import POLL_S, Registry
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.monitoring.health import Health
+from quorum.streams.monitoring.logs import printable
+from quorum.streams.monitoring.metrics import REGISTRY
+from quorum.streams.ops.bookview import SILENT_NS
+from quorum.streams.shutdown import end_process
+
+PART = "venue"
+IDLE_S = 0.1
+REPORT_S = 5.0
+HUNG_S = 300
+"""Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
+_LABELS = ("book", "venue")
+RECONCILED = Gauge("quorum_venue_reconciled_time_seconds", "Time of the last comparison.", _LABELS, registry=REGISTRY)
+DIFFERENCES = Gauge("quorum_venue_differences", "Differences that it found.", _LABELS, registry=REGISTRY)
+READY = Gauge("quorum_venue_ready", "1 while the executor reports no problem.", _LABELS, registry=REGISTRY)
+log = getLogger("quorum.executor")
+
+
+def require_safe(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> None:
+    """Raise VenueError if key or instruments rule out trading, and log lesser findings."""
+    for subject, verdict, text in check_setup(book, name, venue, cannot_withdraw=cannot_withdraw):
+        if verdict == "unsafe":
+            raise VenueError(f"{name}: {subject}: {text}")
+        if verdict != "ok":
+            log.warning("%s: %s", subject, text)
+
+
+def await_book(registry: Registry, name: str, stopping: threading.Event) -> bool:
+    """Wait until a desk has started a book. Return False if `stopping` was set first."""
+    registry.load()
+    if name in registry.retired:
+        raise BookError(f"{name} has been retired; give the book a new name")
+    if not registry.started_at(name):
+        log.warning("waiting for `quorum live` or `quorum books apply` to start the book", extra={"book": name})
+    while not registry.started_at(name) and not stopping.is_set():
+        registry.refresh(POLL_S)
+    return not stopping.is_set()
+
+
+def turn(driver: Driver, orders: Orders) -> None:
+    """Make one call to the venue, then take new orders. Wait for them only if there was nothing to do."""
+    for request in orders.poll(0 if driver.work() else IDLE_S):
+        driver.submit(request)
+
+
+class VenueExecutor:
+    """Executes a running book's orders at one venue, within the limits of the local file `book`."""
+
+    def __init__(self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health) -> None:
+        self._kafka, self._book, self._name, self._venue, self._health = kafka, book, name, venue, health
+        self._registry = Registry(kafka)
+        self._id = secrets.token_hex(8)
+        """Tells this process's reports from those of others."""
+        self._problem = "starting"
+        self._reported_at: float | None = None
+        self._silent_s = 0
+        health.starting(PART)
+        health.probe("account", self._why_not_ready)
+        READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
+
+    def run(self, stopping: threading.Event) -> None:
+        """Execute until `stopping` is set. Resting orders stay at the venue.
+
+        Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
+        command does not end a working executor.
+        """
+        with closing(self._registry) as registry:
+            if not await_book(registry, self._book.name, stopping):
+                return
+            if reason := disagreement(self._book, self._name, registry):
+                raise BookError(reason)
+            self._venue.prepare()
+            threading.Thread(target=self._watch, args=(stopping,), name="watchdog", daemon=True).start()
+            while not stopping.is_set():
+                self._silent_s = 0
+                try:
+                    self._execute(stopping)
+                except (KafkaException, KafkaError, VenueError) as error:
+                    self._problem = str(error)
+                    log.warning("restarting after a failure", extra={"part": PART, "error": self._problem})
+                    stopping.wait(self._health.restarting(PART, self._problem))
+
+    def _execute(self, stopping: threading.Event) -> None:
+        book = self._book.name
+        self._yield_to_successor()
+        fenced = FencedLog(self._kafka, book, self._name)
+        self._report(fenced, self._problem)
+        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, time.time_ns)
+        self._health.running(PART)
+        with closing(Orders(self._kafka, book, fenced.orders_end)) as orders:
+            mismatch = ""
+            while not stopping.is_set():
+                if is_due := self._report_age_s() >= REPORT_S:
+                    self._registry.refresh()
+                    mismatch = disagreement(self._book, self._name, self._registry)
+                problem = _problem_of(driver) or mismatch
+                if is_due or problem != self._problem:
+                    self._report(fenced, problem)
+                    RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
+                    DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
+                turn(driver, orders)
+        self._report(fenced, "stopped; only orders that rest at the venue protect its positions")
+
+    def _yield_to_successor(self) -> None:
+        """Raise ReplacedError if another executor has reported since this one did.
+
+        Kafka's error does not tell: it also fences a producer whose transaction timed out, and a producer that was cut
+        off may get no answer at all. Opening the log again would then take the account back.
+        """
+        if self._reported_at is not None:
+            newest = newest_report(self._kafka, self._book.name, self._name)
+            if newest is not None and newest.cause != self._id:
+                raise ReplacedError(
+                    f"another executor has taken over {self._book.name} at {self._name}; do not restart this one"
+                )
+
+    def _report(self, fenced: FencedLog, problem: str) -> None:
+        book, now = self._book.name, time.time_ns()
+        fields = {"venue": self._name, "cause": self._id, "problem": printable(problem)[:MAX_NOTE_CHARS]}
+        fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
+        if problem != self._problem:
+            log.info(problem or "ready: book and venue agree")
+        self._problem, self._reported_at, self._silent_s = problem, time.monotonic(), 0
+
+    def _report_age_s(self) -> float:
+        return 0.0 if self._reported_at is None else time.monotonic() - self._reported_at
+
+    def _why_not_ready(self) -> str:
+        is_silent = self._report_age_s() > SILENT_NS / NS_PER_S
+        return self._problem or ("a call to Kafka or the venue hangs" if is_silent else "")
+
+    def _watch(self, stopping: threading.Event) -> None:
+        """End a hung process. Seconds are counted, not measured: being suspended is not hanging."""
+        while not stopping.wait(1):
+            self._silent_s += 1
+            if self._silent_s > HUNG_S:
+                end_process("a call to Kafka or the venue hangs; exiting, so that a supervisor can restart the executor")
+
+
+def _problem_of(driver: Driver) -> str:
+    """Return why the driver cannot trade normally, or an empty string."""
+    state = driver.state
+    if driver.failed_at > state.reconciled_at:
+        return driver.failure
+    if not state.reconciled_at:
+        return "comparing the book with the venue"
+    return next((f"{each.text}; run `quorum reconcile`" for each in state.differences), "")

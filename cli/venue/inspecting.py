@@ -77,7 +77,7 @@ def reconcile(
         differences, missed = compare(book.name, account, opened, history(kafka, book.name)[0], time.time_ns)
     unbooked = list(filter(None, map(_unbooked, missed)))
     for difference in differences:
-        sys.stdout.write(f"{difference.kind}: {difference.text}\n  what to do: {difference.advice}\n")
+        sys.stdout.write(f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}\n")
     for text in unbooked:
         sys.stdout.write(f"not booked: {text}\n  what to do: let the executor run; it books this\n")
     if differences or unbooked:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import typer
+from quorum.cli.venue.inspecting import check, reconcile
 
 from quorum.cli.venue.simulate import simulate
 
@@ -14,4 +15,6 @@ commands = typer.Typer(
 def register(app: typer.Typer) -> None:
     """Add the commands."""
     commands.command()(simulate)
+    commands.command()(check)
+    app.command()(reconcile)
     app.add_typer(commands, name="venue")

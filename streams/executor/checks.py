@@ -13,7 +13,8 @@ from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.venues.opening import instruments_at
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.account import Account
-from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import Access, Holdings, Market
 from quorum.streams.journal.registry import Registry
 

@@ -172,4 +172,6 @@ def _problem_of(driver: Driver) -> str:
         return driver.failure
     if not state.reconciled_at:
         return "comparing the book with the venue"
-    return next((f"{each.text}; run `quorum reconcile`" for each in state.differences), "")
+    is_open = all(line.opened_at for line in state.lines.values())
+    lasting = (each for each, rounds in state.differences.items() if rounds > 1 or not is_open)
+    return next((f"{each.instrument}: {each.text}; run `quorum reconcile`" for each in lasting), "")

@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
+from typing import Any
 import msgspec
+from quorum.connectors.testvenue.server import Dialect
 
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
 
 LIMITS = dict.fromkeys(("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 10**6)
+KEYS = {"QUORUM_VENUE_BINANCE_KEY": Dialect.key, "QUORUM_VENUE_BINANCE_SECRET": Dialect.secret}
+REAL_BOOK: dict[str, Any] = {
+    "name": "real",
+    "currency": "USDT",
+    "instruments": [{"id": "BTC/USDT@test", "shortable": False}],
+    "risk": {"manual_trades": True, "order_quantity": "0.01", "max_order_delay_s": 3600, "max_price_age_s": 3600},
+    "accounts": {"test": {"exchange": "binance", **LIMITS}},
+}
 
 
 def with_account(book: Book, name: str = "", **settings: object) -> Book:

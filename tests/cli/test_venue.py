@@ -1,0 +1,139 @@
+"""What stands between a book's file and real money: keys, confirmation, and the checks of account and book."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import Any
+
+import pytest
+import yaml
+from msgspec.structs import replace
+from typer.testing import CliRunner, Result
+
+from quorum.cli.main import app
+from quorum.connectors.testvenue.binance.spot import BinanceSpot
+from quorum.connectors.testvenue.direct import DirectVenue
+from quorum.connectors.testvenue.engine import Engine
+from quorum.connectors.testvenue.faults import Faults
+from quorum.connectors.testvenue.server import serve
+from quorum.connectors.venues import credentials
+from quorum.connectors.venues.credentials import Credentials, credentials_of
+from quorum.connectors.venues.opening import ADAPTERS, open_venue
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import BookError, SecretError, VenueError
+from quorum.schemas.venue import Access
+from quorum.streams.executor.checks import disagreement
+from quorum.streams.executor.worker import require_safe
+from quorum.streams.journal.registry import Registry
+from quorum.streams.kafka.settings import Kafka
+from tests.connectors.venues.rig import PRICE, SPOT
+from tests.streams.accounts import KEYS, LIMITS, REAL_BOOK, with_account
+
+BOOK = parse_book(REAL_BOOK)
+(INSTRUMENT,) = REAL_BOOK["instruments"]
+
+
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine.set_price(SPOT.instrument, PRICE)
+    with serve(BinanceSpot(engine, Faults(engine)).answer) as url:
+        yield url
+    assert not engine.orders
+
+
+def run(folder: Path, command: str, **instrument: object) -> Result:
+    path = folder / "real.yaml"
+    path.write_text(yaml.safe_dump(REAL_BOOK | {"instruments": [INSTRUMENT | instrument]}))
+    return CliRunner().invoke(app, [*command.split(), str(path)], env=KEYS)
+
+
+@pytest.mark.parametrize(
+    ("instrument", "line"),
+    [
+        ({}, "ok      key: cannot withdraw"),
+        ({"lot_size": "0.000001"}, "failed  BTC/USDT@test: lot_size is 0.000001, at the venue 0.00001"),
+        ({"tick_size": "0.015"}, "failed  BTC/USDT@test: tick_size"),
+        ({"multiplier": 50}, "unsafe  BTC/USDT@test: multiplier is 50, at the venue 1"),
+        ({"shortable": True}, "failed  BTC/USDT@test: cannot be sold short"),
+    ],
+)
+def test_check_compares_book_and_venue(instrument: dict[str, object], line: str, url: str, tmp_path: Path) -> None:
+    result = run(tmp_path, f"venue check --url {url}", **instrument)
+    assert line in result.stdout
+    assert result.exit_code == bool(instrument)
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ("", "the paper executor ignores books with accounts"),
+        ("--confirm real", "--venue NAME"),
+        ("--venue other", "one of the accounts of real: test"),
+        ("--venue test", "needs the book's name"),
+        ("--venue test --confirm yes", "needs the book's name"),
+    ],
+)
+def test_real_money_needs_the_venue_and_the_books_name(options: str, reason: str, tmp_path: Path) -> None:
+    assert reason in str(run(tmp_path, f"worker executor {options}").exception)
+
+
+def test_the_operators_word_counts_only_if_the_venue_does_not_say(monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = DirectVenue(Engine([SPOT], {}))
+    venue.engine.can_withdraw = True
+    with pytest.raises(VenueError, match="can withdraw funds"):
+        require_safe(BOOK, "test", venue, cannot_withdraw=True)
+    monkeypatch.setattr(venue, "access", lambda: Access(can_trade=None, can_withdraw=None, clock_skew_ms=None))
+    require_safe(BOOK, "test", venue, cannot_withdraw=True)
+    with pytest.raises(VenueError, match="--key-cannot-withdraw"):
+        require_safe(BOOK, "test", venue, cannot_withdraw=False)
+
+
+def test_a_key_goes_only_to_its_own_exchange_and_never_in_the_clear() -> None:
+    keys = credentials_of(BOOK.accounts["test"], KEYS)
+    assert keys.secret not in repr(keys)
+    with pytest.raises(SecretError, match="set QUORUM_VENUE_KRAKEN_BINANCE_KEY"):
+        credentials_of(with_account(BOOK, exchange="kraken", profile="binance").accounts["test"], KEYS)
+    with pytest.raises(SecretError, match="only over https"):
+        open_venue(BOOK, "test", keys, "http://example.com")
+
+
+def test_reads_keys_from_a_secret_and_never_quotes_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(credentials, "aws_secret", {"a": '{"key": "k", "secret": "s"}', "b": '{"hush": 1}'}.get)
+    assert credentials_of(BOOK.accounts["test"], {"QUORUM_VENUE_BINANCE_SECRET_ID": "a"}) == Credentials("k", "s")
+    with pytest.raises(SecretError, match="must be a JSON object") as refused:
+        credentials_of(BOOK.accounts["test"], {"QUORUM_VENUE_BINANCE_SECRET_ID": "b"})
+    assert "hush" not in str(refused.value)
+
+
+@pytest.mark.parametrize("path", ADAPTERS.values())
+def test_every_adapter_exists(path: str) -> None:
+    assert resolve_name(f"quorum.connectors.venues.{path}")
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"instruments": [INSTRUMENT, {"id": "ETH/USDT@paper"}]}, "cannot mix paper with real money"),
+        ({"accounts": {"test": {"exchange": "binance"}}}, "max_order_notional"),
+        ({"accounts": {"test": {"exchange": "binance_x", **LIMITS}}}, "exchange"),
+        ({"accounts": {"test": {"kind": "metatrader", "exchange": "binance", **LIMITS}}}, "kind ccxt, and no other"),
+    ],
+)
+def test_rejects_unsafe_accounts(settings: dict[str, Any], reason: str) -> None:
+    with pytest.raises(BookError, match=reason):
+        parse_book(REAL_BOOK | settings)
+
+
+def test_file_and_running_book_must_agree_except_in_limits() -> None:
+    def reason(*running: Book) -> str:
+        return disagreement(BOOK, "test", Registry(Kafka(), running))
+
+    assert not reason(with_account(BOOK, max_daily_loss=1))
+    assert "trades on paper" in reason(replace(BOOK, accounts={}))
+    assert "differ" in reason(with_account(BOOK, profile="other"))
+    assert "differ" in reason(parse_book(REAL_BOOK | {"instruments": [INSTRUMENT | {"multiplier": 2}]}))
+    assert "twin already trades" in reason(BOOK, with_account(BOOK, "twin"))

@@ -1,0 +1,173 @@
+"""The executor of a real account on Kafka: crashes, two at once, lost connections, and shadow trading."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.connectors.testvenue.direct import DirectVenue
+from quorum.connectors.testvenue.engine import Engine
+from quorum.schemas.base import derived_event
+from quorum.schemas.book.book import Book, settings_of
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import KafkaError, ReplacedError
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.streams.executor import topics, worker
+from quorum.streams.executor.shadow import run_shadow, shadow_of
+from quorum.streams.executor.topics import FencedLog, history
+from quorum.streams.executor.worker import VenueExecutor
+from quorum.streams.kafka import transactions
+from quorum.streams.kafka.publisher import Publisher
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.monitoring.health import Health
+from tests.connectors.venues.rig import PRICE, SPOT
+from tests.integration.venues import trading
+from tests.patience import PATIENCE_S, wait_for
+from tests.schemas.samples import sparse
+from tests.streams.accounts import KEYS, REAL_BOOK, with_account
+
+BOOK = parse_book(REAL_BOOK)
+PROMPT = "from quorum.connectors.venues import ccxt_binance as binance; binance.IN_FLIGHT_S = 2\n"
+"""The test venue matches an order at once or never, so a successor need not wait as long as for Binance."""
+BEFORE_REQUEST = """
+def place(self, placements, send=binance.BinanceVenue.place):
+    if placements[0].order_type != "stop":
+        signal.raise_signal(signal.{})
+    return send(self, placements)
+binance.BinanceVenue.place = place
+"""
+
+
+def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kafka: Kafka, tmp_path: Path) -> None:
+    with trading(kafka, tmp_path) as session:
+        engine = session.engine
+        first = session.executor(PROMPT + BEFORE_REQUEST.format("SIGKILL"))
+        session.trade("long")
+        session.wait_for("it dies between write-ahead and request", lambda: first.poll() == -signal.SIGKILL)
+        assert not engine.orders
+
+        session.on_order = lambda: session.kill(second)
+        second = session.executor(PROMPT)
+        session.wait_for("it dies between request and response", lambda: second.poll() == -signal.SIGKILL)
+        assert (len(engine.fills), len(engine.resting)) == (1, 0)
+
+        session.on_order = lambda: None
+        frozen = session.executor(PROMPT + BEFORE_REQUEST.format("SIGSTOP"))
+        session.wait_for("the position has a stop", lambda: bool(engine.resting))
+        assert _fills(kafka) == ["buy"]
+        session.wait_until_processed(BOOK)
+        session.trade("flat")
+        session.wait_for("it freezes with the exit", lambda: any(os.waitpid(frozen.pid, os.WUNTRACED | os.WNOHANG)))
+
+        successor = session.executor(PROMPT)
+        session.wait_for("its successor has closed the position", lambda: _fills(kafka) == ["buy", "sell"])
+        session.wait_until_settled(BOOK)
+        session.trade("long")
+        session.wait_for("the new position is booked", lambda: len(_fills(kafka)) == 3 and bool(engine.resting))
+        sent = session.order_requests
+        frozen.send_signal(signal.SIGCONT)
+        assert frozen.wait(PATIENCE_S) == ReplacedError.exit_code
+        assert session.order_requests == sent
+        assert [fill.side for fill in engine.fills] == _fills(kafka) == ["buy", "sell", "buy"]
+
+        assert "real and test agree" in session.command("reconcile", "real", "--url", session.url).stdout
+        session.stop(successor)
+        engine.trade_manually(SPOT.instrument, "buy", Decimal(1))
+        differing = session.command("reconcile", str(session.path), "--url", session.url)
+        assert (differing.returncode, "what to do" in differing.stdout) == (1, True)
+        session.wait_until_processed(BOOK)
+        assert session.command("export", "real", "--out", str(tmp_path / "run")).returncode == 0
+        audit = session.command("audit", str(tmp_path / "run"))
+        assert audit.returncode == 0, audit.stdout + audit.stderr
+    written = "".join(path.read_text() for path in [*tmp_path.glob("*.log"), *tmp_path.glob("run/log/*.jsonl")])
+    assert "another executor has taken over real at test" in written
+    assert not any(text in written for text in (*KEYS.values(), "BreakerTripped"))
+
+
+def _fills(kafka: Kafka) -> list[str]:
+    return [event.side for event in history(kafka, "real")[0] if isinstance(event, OrderFilled)]
+
+
+def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transactions, "TRANSACTION_MS", 600_000)
+    other = transactions.open_transactions(kafka, "other")
+    other.begin_transaction()
+    other.produce(kafka.name("fills"), b"{}", partition=partition_of("real"))
+    other.flush()
+    accepted = replace(sparse(OrderAccepted), book="real")
+    FencedLog(kafka, "real", "test").append([accepted])
+    with monkeypatch.context() as impatient:
+        impatient.setattr(topics, "SETTLE_S", 0)
+        with pytest.raises(KafkaError, match="has been open"):
+            history(kafka, "real")
+    other.abort_transaction()
+    assert history(kafka, "real")[0] == [accepted]
+
+
+@pytest.fixture
+def venue() -> DirectVenue:
+    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine.set_price(SPOT.instrument, PRICE)
+    return DirectVenue(engine)
+
+
+def _as_desk(kafka: Kafka, book: Book, kind: type[BookChanged | OrderRequested]) -> None:
+    entry = {"instrument": SPOT.instrument, "side": "buy", "order_type": "market", "role": "entry", "approval": "a"}
+    fields = {"settings": settings_of(book)} if kind is BookChanged else {**entry, "quantity": Decimal(1)}
+    publisher, now = Publisher(kafka), time.time_ns()
+    publisher.send(derived_event(kind, "test", "desk", now, book=book.name, at=now, seq=1, **fields))
+    publisher.confirm()
+
+
+@contextmanager
+def _running(run: Callable[[threading.Event], None]) -> Iterator[None]:
+    stopping = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        future = pool.submit(run, stopping)
+        try:
+            yield
+        finally:
+            stopping.set()
+    future.result()
+
+
+def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
+    kafka: Kafka, venue: DirectVenue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(worker, "REPORT_S", 0.5)
+    _as_desk(kafka, BOOK, BookChanged)
+    health = Health("test")
+    with _running(VenueExecutor(kafka, with_account(BOOK, max_order_notional=1), "test", venue, health).run):
+        wait_for(lambda: health.readyz()[0])
+        FencedLog(kafka, "real", "test")  # as the broker does when a transaction times out
+        _as_desk(kafka, BOOK, OrderRequested)
+        wait_for(lambda: any(isinstance(event, OrderRejected) for event in history(kafka, "real")[0]))
+        assert not venue.engine.orders
+
+        venue.faults.rates["lost_before"] = 1.0
+        FencedLog(kafka, "real", "test")
+        wait_for(lambda: "lost" in str(topics.newest_report(kafka, "real", "test")))
+        assert not health.readyz()[0]
+
+
+def test_a_shadow_sends_and_writes_nothing(kafka: Kafka, venue: DirectVenue, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "quorum.shadow")
+    _as_desk(kafka, shadow_of(BOOK), BookChanged)
+    with _running(partial(run_shadow, kafka, BOOK, "test", venue)):
+        wait_for(lambda: "shadowing" in caplog.text)
+        _as_desk(kafka, shadow_of(BOOK), OrderRequested)
+        wait_for(lambda: "would place" in caplog.text)
+    assert not venue.engine.orders
+    assert (len(history(kafka, "real")[0]), len(history(kafka, "real-shadow")[0])) == (0, 1)

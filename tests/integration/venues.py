@@ -1,0 +1,88 @@
+"""A live book whose account is at the test venue, reached through the real ccxt."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from decimal import Decimal
+from pathlib import Path
+
+import yaml
+
+from quorum.cli.book.files import load_book
+from quorum.cli.live.control import envelope
+from quorum.connectors.testvenue.binance.spot import BinanceSpot
+from quorum.connectors.testvenue.engine import Engine
+from quorum.connectors.testvenue.faults import Faults
+from quorum.connectors.testvenue.server import Request, Response, serve
+from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.decisions import Target
+from quorum.schemas.events.market import QuoteTicked
+from quorum.streams.kafka.settings import Kafka
+from tests.connectors.venues.rig import PRICE, SPOT
+from tests.integration.session import Session
+from tests.streams.accounts import KEYS, REAL_BOOK
+
+
+class VenueSession(Session):
+    """Workers and a venue. `on_order` is called after the venue has taken an order, before it responds."""
+
+    def __init__(self, kafka: Kafka, folder: Path) -> None:
+        super().__init__(kafka, folder)
+        self.path = folder / "real.yaml"
+        self.path.write_text(yaml.safe_dump(REAL_BOOK))
+        self.books, self.book = [self.path], load_book(self.path)
+        self.engine = Engine([SPOT], {"USDT": self.book.cash})
+        self.engine.set_price(SPOT.instrument, PRICE)
+        self._dialect = BinanceSpot(self.engine, Faults(self.engine))
+        self.on_order: Callable[[], object] = lambda: None
+        self.order_requests = 0
+        self.url = ""
+
+    def answer(self, request: Request) -> Response | None:
+        self.order_requests += request.method != "GET"
+        before = len(self.engine.orders)
+        response = self._dialect.answer(request)
+        if len(self.engine.orders) > before:
+            self.on_order()
+        return response
+
+    def environment(self, *arguments: str) -> dict[str, str]:
+        return super().environment() | KEYS | {"NUMBA_DISABLE_JIT": "1"}
+
+    def executor(self, prelude: str = "") -> subprocess.Popen[bytes]:
+        self._prelude = prelude
+        options = "--venue", "test", "--url", self.url, "--confirm", self.book.name
+        return self.start("worker", "executor", str(self.path), *options)
+
+    def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", "quorum.cli", *arguments]
+        return subprocess.run(command, env=self.environment(), capture_output=True, text=True, check=False)
+
+    def trade(self, target: Target) -> int:
+        """Ask the book for a position, and return when that was, in ns."""
+        stop = None if target == "flat" else float(PRICE * Decimal("0.9"))
+        fields = envelope(self.book.name, "trade", "test")
+        request = TradeRequested(**fields, instrument=SPOT.instrument, target=target, stop_price=stop)
+        self.send_unchanged(request)
+        return request.observed_at
+
+
+@contextmanager
+def trading(kafka: Kafka, folder: Path) -> Iterator[VenueSession]:
+    """Run the venue and `quorum live`, whose paper executor must keep out, and give the book a price."""
+    session = VenueSession(kafka, folder)
+    with serve(session.answer) as session.url, closing(session):
+        session.start("live")
+        session.wait_for_clocks(session.book)
+        now, price = time.time_ns(), float(PRICE)
+        session.send_unchanged(
+            QuoteTicked(
+                id="q", key=SPOT.instrument, occurred_at=now, observed_at=now, bid=price, ask=price, bid_size=9.0, ask_size=9.0
+            )
+        )
+        session.wait_until_processed(session.book)
+        yield session

@@ -10,23 +10,22 @@ from __future__ import annotations
 import argparse
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from contextlib import closing
 import ccxt
-from confluent_kafka import Consumer, TopicPartition
 import numpy as np
+from confluent_kafka import Consumer, TopicPartition
 
 from deploy.kafka.broker import Broker
 from quorum.connectors.testvenue.server import Dialect
 from quorum.connectors.venues.ccxt_binance import BinanceVenue
 from quorum.schemas.base import NS_PER_MS
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.reading import read_own
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.streams.kafka.admin import create_topics
+from quorum.streams.kafka.reading import read_own
+from quorum.streams.kafka.settings import Kafka, partition_of
 from tests.integration.venues import VenueSession, trading
 
 PAUSE_S = 0.15

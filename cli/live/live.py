@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
-from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.live.export import export
+from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
 from quorum.schemas.errors import QuorumError
 
@@ -361,5 +361,3 @@ def _archiver(options: _ArchiverOptions, kafka: Kafka, health: Health, name: str
 
     store = open_store(options.lake)
     return Archiver(kafka, store, health=health, topics=options.topics, every_s=options.every_s, worker=name)
-
-

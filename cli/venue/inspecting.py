@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import sys
 import time
+from contextlib import closing
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
-from collections import Counter
-from contextlib import closing
 
 import typer
 
-from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
 from quorum.cli.live.books import loaded_registry, running_book
+from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -77,7 +76,9 @@ def reconcile(
         differences, missed = compare(book.name, account, opened, history(kafka, book.name)[0], time.time_ns)
     unbooked = list(filter(None, map(_unbooked, missed)))
     for difference in differences:
-        sys.stdout.write(f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}\n")
+        sys.stdout.write(
+            f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}\n"
+        )
     for text in unbooked:
         sys.stdout.write(f"not booked: {text}\n  what to do: let the executor run; it books this\n")
     if differences or unbooked:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import typer
-from quorum.cli.venue.inspecting import check, reconcile
 
+from quorum.cli.venue.inspecting import check, reconcile
 from quorum.cli.venue.simulate import simulate
 
 commands = typer.Typer(

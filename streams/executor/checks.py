@@ -8,20 +8,19 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.schemas.book.contradictions import DOLLARS
 from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.venues.opening import instruments_at
 from quorum.connectors.venues.protocol import Venue
-from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.contradictions import DOLLARS
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.venue import Access, Holdings, Market
+from quorum.schemas.venue import Access, Market
 from quorum.streams.journal.registry import Registry
 
 MAX_SKEW_MS = 1_000
 Verdict = Literal["ok", "warning", "failed", "unsafe"]
-"""`failed`: the venue would reject orders. `unsafe`: no executor starts. Few things are unsafe, because an open position
-needs its executor."""
+"""`failed`: the venue would reject orders. `unsafe`: no executor starts. Few things are unsafe, because an open
+position needs its executor."""
 
 
 class Finding(NamedTuple):

@@ -37,6 +37,8 @@ class Driver:
         """Rebuild the state from the log. `clock` returns ns. Raises VenueError if the markets cannot be read."""
         self._venue, self._log, self._clock = venue, log, clock
         self.state = restore(book, account, venue.markets(), log.read())
+        self.failure, self.failed_at = "", 0
+        """The last error of a call to the venue, and its time."""
 
     def submit(self, request: m.Request) -> None:
         """Take a record of `orders`, for `work` to act on. Repeats and orders for other venues are ignored."""
@@ -50,6 +52,7 @@ class Driver:
                 result = _call(self._venue, command)
             except VenueError as error:
                 _logger.warning("%s: %s failed: %s", self.state.book, type(command).__name__, error)
+                self.failure, self.failed_at = str(error), self._clock()
                 result = m.Failure(getattr(error, "retry_after_s", 0.0))
             self._step(m.Answer(self._clock(), command, result))
         return bool(commands)

@@ -162,7 +162,9 @@ class VenueExecutor:
         while not stopping.wait(1):
             self._silent_s += 1
             if self._silent_s > HUNG_S:
-                end_process("a call to Kafka or the venue hangs; exiting, so that a supervisor can restart the executor")
+                end_process(
+                    "a call to Kafka or the venue hangs; exiting, so that a supervisor can restart the executor"
+                )
 
 
 def _problem_of(driver: Driver) -> str:

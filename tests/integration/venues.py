@@ -81,7 +81,14 @@ def trading(kafka: Kafka, folder: Path) -> Iterator[VenueSession]:
         now, price = time.time_ns(), float(PRICE)
         session.send_unchanged(
             QuoteTicked(
-                id="q", key=SPOT.instrument, occurred_at=now, observed_at=now, bid=price, ask=price, bid_size=9.0, ask_size=9.0
+                id="q",
+                key=SPOT.instrument,
+                occurred_at=now,
+                observed_at=now,
+                bid=price,
+                ask=price,
+                bid_size=9.0,
+                ask_size=9.0,
             )
         )
         session.wait_until_processed(session.book)

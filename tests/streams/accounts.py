@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from typing import Any
-import msgspec
-from quorum.connectors.testvenue.server import Dialect
 
+import msgspec
+
+from quorum.connectors.testvenue.server import Dialect
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book

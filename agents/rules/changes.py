@@ -80,6 +80,9 @@ def _money_refusal(before: Book, after: Book) -> str:
     for venue, account in before.accounts.items():
         if after.accounts.get(venue, account).name != account.name:
             return f"accounts.{venue}: the book's orders and fills are in {account.name}; begin another book"
+        for id, contract in after.accounts.get(venue, account).contracts.items():
+            if account.contracts.get(id, contract) != contract:
+                return f"accounts.{venue}.contracts: {id} cannot become another contract; add that under a new id"
     return ""
 
 

@@ -18,6 +18,8 @@ ADAPTERS = {
     ("ccxt", ""): "ccxt_venue:CcxtVenue",
     ("ccxt", "binance"): "ccxt_binance:BinanceVenue",
     ("ccxt", "binanceusdm"): "ccxt_binance:BinanceFuturesVenue",
+    ("ccxt", "coinbase"): "ccxt_coinbase:CoinbaseVenue",
+    ("ccxt", "kraken"): "ccxt_kraken:KrakenVenue",
     ("ib", ""): "ib:IbVenue",
     ("metatrader", ""): "metatrader:MetaTraderVenue",
 }

@@ -116,3 +116,8 @@ def test_two_books_cannot_share_an_account() -> None:
     first = with_account(make_book([BTC]), "first")
     assert "first already trades in the account binance" in sharing_refusal(with_account(first, "second"), [first])
     assert not sharing_refusal(first, [first, with_account(first, "second", profile="other"), make_book([BTC])])
+
+
+def test_an_instrument_keeps_its_contract() -> None:
+    spy, qqq = (with_account(make_book([BTC]), contracts={BTC: {"type": "stock", "symbol": x}}) for x in ("SPY", "QQQ"))
+    assert "cannot become another contract" in change_refusal(spy, qqq, {}, FREE)

@@ -93,7 +93,7 @@ def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kaf
         assert audit.returncode == 0, audit.stdout + audit.stderr
     written = "".join(path.read_text() for path in [*tmp_path.glob("*.log"), *tmp_path.glob("run/log/*.jsonl")])
     assert "another executor has taken over real at test" in written
-    assert not any(text in written for text in (*KEYS.values(), "BreakerTripped"))
+    assert not any(text in written for text in (*KEYS.values(), '"rule":"invariant"'))
 
 
 def _fills(kafka: Kafka) -> list[str]:

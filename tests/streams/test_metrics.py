@@ -21,6 +21,7 @@ from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, Reco
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.refusals import reason_class
 from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.executor import worker  # noqa: F401 - registers its gauges
 from quorum.streams.journal.intake import Intake
 from quorum.streams.kafka.letters import Record
 from quorum.streams.monitoring import metrics

@@ -1,10 +1,14 @@
-"""Connection settings for commands that query Kafka; the client's log goes to standard error as plain text."""
+"""Connection settings and running books, for commands that query Kafka. The client logs to standard error."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from quorum.schemas.errors import QuorumError
+
 if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
+    from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
 
 
@@ -16,3 +20,22 @@ def cluster() -> Kafka:
     kafka = kafka_from()
     logs.configure_command(secrets=[kafka.password])
     return kafka
+
+
+def loaded_registry(kafka: Kafka) -> Registry:
+    """Return the books that run now."""
+    from quorum.streams.journal.registry import Registry
+
+    registry = Registry(kafka)
+    registry.load()
+    registry.close()
+    return registry
+
+
+def running_book(registry: Registry, name: str) -> Book:
+    """Return the settings of a running book. Raises QuorumError if there is none of that name."""
+    found = {book.name: book for book in registry.books}
+    if name not in found:
+        retired = " (it has been retired)" if name in registry.retired else ""
+        raise QuorumError(f"no book {name!r} is running{retired}; running books: {', '.join(found) or 'none'}")
+    return found[name]

@@ -82,6 +82,7 @@ EXTRAS = {
     "faust": "live",
     "feedparser": "feeds",
     "httpx2": "mcp",
+    "ib_async": "ib",
     "mcp": "mcp",
     "mode": "live",
     "openai": "models",

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.cluster import cluster, loaded_registry, running_book
 from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, envelope, send
 from quorum.schemas.errors import BookError, QuorumError
 
@@ -41,8 +42,6 @@ def listed() -> None:
 
     Example: quorum books list
     """
-    from quorum.cli.cluster import cluster
-
     books = loaded_registry(cluster()).books
     for book in books:
         sys.stdout.write(f"{book.name}  {', '.join(instrument.id for instrument in book.instruments)}\n")
@@ -59,7 +58,6 @@ def show(book: Annotated[str, BOOK]) -> None:
     import msgspec
     import yaml
 
-    from quorum.cli.cluster import cluster
     from quorum.cli.output import data_output
     from quorum.schemas.book.code import with_code_as
     from quorum.strategies.library import library
@@ -81,7 +79,6 @@ def write_code(
 
     Example: quorum books code btc --out .
     """
-    from quorum.cli.cluster import cluster
     from quorum.streams.ops.changes import code_run_by
 
     files = code_run_by(cluster(), book)
@@ -111,7 +108,6 @@ def plan(files: Annotated[list[Path], FILES]) -> None:
     Example: quorum books plan btc.yaml
     """
     from quorum.cli.book.files import load_book
-    from quorum.cli.cluster import cluster
 
     kafka = cluster()
     changes_of(kafka, loaded_registry(kafka), [load_book(file) for file in files])
@@ -133,7 +129,6 @@ def apply(
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
     from quorum.cli.book.files import load_book, trust_books
-    from quorum.cli.cluster import cluster
 
     kafka = cluster()
     books = [load_book(file) for file in files]
@@ -157,7 +152,6 @@ def retire(
     """
     from quorum.agents.rules.changes import retirement_refusal
     from quorum.agents.running import held_by
-    from quorum.cli.cluster import cluster
     from quorum.schemas.events.control import BookRetirementRequested
     from quorum.streams.ops.changes import present_state
 
@@ -185,7 +179,6 @@ def rename(
     """
     import msgspec
 
-    from quorum.cli.cluster import cluster
     from quorum.schemas.book.parse import parse_book
     from quorum.streams.ops.changes import present_state
 
@@ -202,25 +195,6 @@ def rename(
         raise QuorumError(f"{name}: {error}") from None
     retire(book, f"renamed to {name}", operator, wait_s)
     request(renamed, operator, f"renamed from {book}", wait_s)
-
-
-def loaded_registry(kafka: Kafka) -> Registry:
-    """Return the books that run now."""
-    from quorum.streams.journal.registry import Registry
-
-    registry = Registry(kafka)
-    registry.load()
-    registry.close()
-    return registry
-
-
-def running_book(registry: Registry, name: str) -> Book:
-    """Return the settings of a running book. Raises QuorumError if there is none of that name."""
-    found = {book.name: book for book in registry.books}
-    if name not in found:
-        retired = " (it has been retired)" if name in registry.retired else ""
-        raise QuorumError(f"no book {name!r} is running{retired}; running books: {', '.join(found) or 'none'}")
-    return found[name]
 
 
 def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[Book]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live.books import loaded_registry, running_book
+from quorum.cli.cluster import cluster, loaded_registry, running_book
 from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
 
@@ -58,7 +58,6 @@ def reconcile(
     Example: quorum reconcile real.yaml
     """
     from quorum.cli.book.files import load_book
-    from quorum.cli.cluster import cluster
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.checks import disagreement

@@ -25,8 +25,12 @@ class Candle(NamedTuple):
 def candles(tape: Iterable[Print], length_s: int) -> Iterator[Candle]:
     """Yield a candle for each interval with a trade, oldest first."""
     for start_s, group in groupby(tape, lambda each: each.at // NS_PER_S // length_s * length_s):
-        prints = list(group)
-        prices = [each.price for each in prints]
-        volume = sum((each.quantity for each in prints), ZERO)
-        turnover = sum((each.price * each.quantity for each in prints), ZERO)
-        yield Candle(start_s, (prices[0], max(prices), min(prices), prices[-1]), volume, turnover, len(prints))
+        yield candle(start_s, list(group))
+
+
+def candle(start_s: int, prints: list[Print]) -> Candle:
+    """Sum up one or more trades."""
+    prices = [each.price for each in prints]
+    volume = sum((each.quantity for each in prints), ZERO)
+    turnover = sum((each.price * each.quantity for each in prints), ZERO)
+    return Candle(start_s, (prices[0], max(prices), min(prices), prices[-1]), volume, turnover, len(prints))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from decimal import Decimal
-from itertools import groupby
 from typing import Any, TypeVar
 
+from quorum.connectors.testvenue.candles import Candle, candle, candles
 from quorum.connectors.testvenue.engine import Engine, Print, RejectedError
 from quorum.connectors.testvenue.server import Request, ResponseError, Route
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
@@ -89,8 +89,8 @@ class MarketData:
 
     def _day(self, market: Market) -> Row:
         now, tape = self.engine.now(), self.engine.tape[market.instrument]
-        prints = [each for each in tape if each.at > now - NS_PER_DAY] or [tape[-1]]
-        row = dict(zip(("openPrice", "highPrice", "lowPrice", "lastPrice", "volume"), _ohlcv(prints), strict=True))
+        day = candle(0, [each for each in tape if each.at > now - NS_PER_DAY] or [tape[-1]])
+        row = dict(zip(("openPrice", "highPrice", "lowPrice", "lastPrice", "volume"), _ohlcv(day), strict=True))
         top = self._top(market) if market.kind == "spot" else {}
         return {"symbol": symbol_of(market), "closeTime": now // NS_PER_MS, **row, **top}
 
@@ -118,18 +118,12 @@ class MarketData:
             tape = [Print(1, int(params.get("startTime", 0)) * NS_PER_MS or engine.now(), engine.fee_price, Decimal(1))]
         else:
             tape = engine.tape[market_of(engine, params).instrument]
-        bars = groupby(tape, lambda each: each.at // NS_PER_MS // length_ms * length_ms)
-        wanted = page(((start, list(prints)) for start, prints in bars), params, lambda bar: (0, bar[0] * NS_PER_MS))
+        wanted = page(candles(tape, length_ms // 1000), params, lambda bar: (0, bar.start_s * 1000 * NS_PER_MS))
+        starts = ((bar.start_s * 1000, bar) for bar in wanted)
         return [
-            [start, *_ohlcv(prints), start + length_ms - 1, _turnover(prints), len(prints), "0", "0", "0"]
-            for start, prints in wanted
+            [at, *_ohlcv(bar), at + length_ms - 1, text(bar.turnover), bar.trades, "0", "0", "0"] for at, bar in starts
         ]
 
 
-def _ohlcv(prints: list[Print]) -> list[str]:
-    prices, volume = [each.price for each in prints], sum((each.quantity for each in prints), Decimal(0))
-    return [text(number) for number in (prices[0], max(prices), min(prices), prices[-1], volume)]
-
-
-def _turnover(prints: list[Print]) -> str:
-    return text(sum((each.price * each.quantity for each in prints), Decimal(0)))
+def _ohlcv(bar: Candle) -> list[str]:
+    return [text(number) for number in (*bar.prices, bar.volume)]

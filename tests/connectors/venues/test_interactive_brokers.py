@@ -14,7 +14,9 @@ from quorum.connectors.testvenue.faults import Faults
 from quorum.connectors.testvenue.tws import Gateway
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
+from quorum.schemas.events.placements import DifferenceFound
 from tests.connectors.venues.rig import FUTURE, STOCK, Rig, engine_of, ib_rig
+from tests.executor.world import World
 
 
 @pytest.fixture
@@ -46,6 +48,22 @@ def test_a_fill_during_the_restart_is_found_until_midnight(rig: Rig) -> None:
     rig.wait(86_400)
     assert (rig.venue.find(order), rig.venue.trades(rig.instrument, 0)) == (None, [])
     assert rig.venue.holdings().positions == {rig.instrument: 2}
+
+
+@pytest.mark.parametrize("price", [4800, 5000])
+def test_a_stop_that_filled_unseen_before_midnight_is_reported_and_not_repeated(rig: Rig, price: int) -> None:
+    world = World(rig.engine, rig.venue, rig.wait)
+    world.want("long", max_quantity=Decimal(2), stop_price=4900.0)
+    world.run(3)
+    rig.move(4890)
+    placed = len(rig.engine.orders)
+    rig.wait(86_400)
+    rig.dialect.restart()
+    rig.move(price)
+    world.restart()
+    world.run(40, 2)
+    assert (len(rig.engine.orders), rig.engine.position(rig.instrument)) == (placed, 0)
+    assert "position" in [each.about for each in world.written(DifferenceFound)]
 
 
 @pytest.mark.parametrize(("delay_s", "fee"), [(5, "500.1"), (60, "0")])

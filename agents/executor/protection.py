@@ -165,7 +165,7 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
             stop = line.live.get(placed.partner) if placed.order.role == "target" else placed
             if stop is None or not any(cover.order is stop.order for cover in stops):
                 yield Wish(Rank.CANCEL, placed)
-    if line.market.has_reduce_only or not (line.is_stale or line.unbooked):
+    if line.may_close:
         if closer and quantity and _has_room(line, closer, quantity):
             yield Wish(Rank.PROTECT, [Draft(closer, "market", quantity)])
         for cover in stops if line.market.has_stops else ():

@@ -11,7 +11,16 @@ from decimal import Decimal
 
 from quorum.agents.executor.ledger import margined_cost, report, write
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades
-from quorum.agents.executor.state import MAX_FAILURES, OVERLAP_NS, POLL_NS, RECONCILE_NS, Difference, Line, State
+from quorum.agents.executor.state import (
+    MAX_FAILURES,
+    OVERLAP_NS,
+    POLL_NS,
+    RECONCILE_NS,
+    WATCH_NS,
+    Difference,
+    Line,
+    State,
+)
 from quorum.agents.rules.money import ZERO, plain
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
 from quorum.schemas.events.placements import AccountReconciled
@@ -52,6 +61,8 @@ def on_holdings(state: State, holdings: Holdings) -> None:
             write(state, AccountReconciled, name, key, line.trades_until, balance=balance)
     state.reconciled_at = state.now
     state.reconcile_at = state.now + (POLL_NS if 1 in state.differences.values() else RECONCILE_NS)
+    if any(not (line.is_confirmed or line.may_close) for line in state.lines.values() if line.market.kind != "spot"):
+        state.reconcile_at = state.now + WATCH_NS  # a stop may be waiting
 
 
 def _is_comparable(line: Line) -> bool:
@@ -60,12 +71,13 @@ def _is_comparable(line: Line) -> bool:
 
 def _position(state: State, line: Line, holdings: Holdings) -> Iterator[Difference]:
     key = line.market.instrument
+    held = holdings.positions.get(key, ZERO) - state.account.other_holdings.get(key, ZERO)
+    line.is_confirmed |= (held - line.position) * line.position >= ZERO
     if not _is_comparable(line):  # no news either way, so what has been reported stands
         yield from (
             d for d, count in state.differences.items() if (d.kind, d.instrument) == ("position", key) and count > 1
         )
         return
-    held = holdings.positions.get(key, ZERO) - state.account.other_holdings.get(key, ZERO)
     spare = line.dust + line.market.lot_size if line.market.kind == "spot" else ZERO
     if held == line.position or line.position < held < line.position + spare:  # dust may stay or be swept
         line.shortfall = ZERO
@@ -79,6 +91,7 @@ def _position(state: State, line: Line, holdings: Holdings) -> Iterator[Differen
     )
     found = Difference("position", key, f"the book holds {plain(line.position)}, the venue {plain(held)}", advice)
     if found in state.differences:
+        line.is_confirmed = True
         line.shortfall = max(line.position - held if line.position > ZERO else held - line.position, ZERO)
     yield found
 

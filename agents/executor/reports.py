@@ -38,6 +38,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         signal(state, placed, "absent", reason="the venue does not know the order")
         placed.find_at = NEVER
         line.doubt()
+        line.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
 
 
 def on_open_orders(state: State, listing: Sequence[OrderReport]) -> None:

@@ -151,6 +151,8 @@ class Line(Struct):
     quoted_at: int = 0
     shortfall: Decimal = ZERO
     """Part of the position that the venue has twice reported not to hold."""
+    is_confirmed: bool = False
+    """Whether holdings have shown what is left to close, since the start and since an order last vanished."""
 
     def placed(self, order: Order) -> list[Placed]:
         """Return the live placements of an order."""
@@ -173,6 +175,12 @@ class Line(Struct):
         if self.quote is None or now - self.quoted_at >= WATCH_NS:
             return None
         return self.quote.ask if side == "buy" else self.quote.bid
+
+    @property
+    def may_close(self) -> bool:
+        """Whether a closing order cannot open a position. Trades alone do not prove it: IB forgets them at midnight."""
+        is_held = self.is_confirmed or self.market.kind == "spot"
+        return self.market.has_reduce_only or (is_held and not (self.is_stale or self.unbooked))
 
     @property
     def is_steady(self) -> bool:

@@ -36,6 +36,7 @@ from quorum.schemas.events.execution import (
     OrderRole,
     OrderType,
     Side,
+    forced_by,
 )
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
@@ -284,7 +285,7 @@ class Orders(WorkingOrders):
             index = self.index_of[event.key]
             self._turn(index, add(self._portfolio.quantity(index), _signed(event.side, event.quantity)))
         if order is None:
-            return (self._broken_promise(event, event.order),)
+            return () if forced_by(event.order) else (self._broken_promise(event, event.order),)
         if type(event) is OrderFilled and order.filled > order.quantity:
             text = f"order {event.order}: {order.filled} of {order.quantity} filled; reconcile the executor"
             return (self.emit(AlertRaised, event, event.key, severity="critical", text=text),)

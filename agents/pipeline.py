@@ -7,6 +7,7 @@
     PositionPredicted ─▶ model ─ PositionWanted ─▶ strategy        (if that file has a @model)
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
+    ClockTicked ─▶ expiry ─ TradeProposed ─▶ risk                  (if the book trades futures)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
     FundingPaid, PositionAdjusted ─▶ portfolio ─ PositionChanged
 
@@ -35,6 +36,7 @@ from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.expiry import Expiry
 from quorum.agents.risk.manual import Manual
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
@@ -74,6 +76,7 @@ class Desk(BulkDesk):
         sizer: Sizer = Sizer(book, self.features, self.portfolio, self.breakers, self.orders, own_risk)
         router = Router(book, self.features, sizer, self.strategy, self.orders)
         risk = Risk(book, sizer, self.orders, router)
+        has_futures = any(instrument.expiry for instrument in book.instruments)
         self.agents: tuple[Agent[Any], ...] = (
             self.authority,
             self.features,
@@ -91,6 +94,7 @@ class Desk(BulkDesk):
             self.orders,
             self.portfolio,
             Manual(book, self.features, self.strategy, risk, self.orders),  # after orders: it asks what is left
+            *([Expiry(book, self.features, self.strategy, self.orders, self.portfolio)] if has_futures else []),
             self.outcomes,
         )
         self._routes: dict[type[Event], list[Handler]] = {}

@@ -18,7 +18,7 @@ from quorum.agents.consensus import electorate
 from quorum.agents.features import Features, bars_needed
 from quorum.agents.orders import Orders
 from quorum.agents.own_rule import OwnRule, side_of
-from quorum.agents.rules.crossing import apply_vote, called_for
+from quorum.agents.rules.crossing import apply_vote, called_for, rule_reasons
 from quorum.agents.rules.levels import atr_distance, nearest_stop, on_side
 from quorum.agents.rules.records import (
     ADVISORY,
@@ -96,12 +96,12 @@ class Strategy(Agent[StrategyState]):
         state = StrategyState(signals=signals, until=np.full(n, NEVER), votes=[None] * n, proposed=[0] * n)
         super().__init__(book, state)
         self._features, self._orders, self._rule = features, orders, rule
-        self._restored()
+        self.keep_out({})
         settings = book.strategy
         self.bias_ttl = settings.bias_ttl_min * NS_PER_MIN
         """How long a vote remains the bias, in ns."""
         self._retry_bars = max(1, RETRY_S // book.features.bar_s)
-        self._rule_reasons = _rule_reasons(book)
+        self._rule_reasons = rule_reasons(book)
         self.rules = np.array(
             Rules(
                 mode=_MODE[settings.mode],
@@ -112,11 +112,16 @@ class Strategy(Agent[StrategyState]):
             np.int64,
         )
 
+    def keep_out(self, reasons: dict[str, str]) -> None:
+        """Stay flat in these instruments, each for its reason, and in those that are closing."""
+        self._out = reasons | {each.id: "the instrument is closing" for each in self.book.instruments if each.closing}
+        self._restored()
+
     def _restored(self) -> None:
         instruments, signals = self.book.instruments, self.state.signals
         signals[:, SHORTABLE] = [any(instruments[k].shortable for k in listings) for listings in self.listings]
         signals[[k for k, listings in enumerate(self.listings) if k != listings[0]], MANUAL] = 1  # the first trades
-        signals[:, KILLED] = [self.state.is_killed or instrument.closing for instrument in instruments]
+        signals[:, KILLED] = [self.state.is_killed or instrument.id in self._out for instrument in instruments]
         signals[:, WANTED] = [_DIRECTION[side] for side in self._rule.state.sides] if self._rule else 0
 
     def adapt(self, before: Book) -> None:
@@ -325,10 +330,11 @@ class Strategy(Agent[StrategyState]):
         )
         if target == at:
             return ()
-        state.proposed[k] = int(target)  # uncompiled kernels return a numpy scalar
-        return (self._propose(event, k, target, (reason or self._reason(k, cross))[:MAX_NOTE_CHARS]),)
+        return (self.proposal(event, k, target, (reason or self._reason(k, cross))[:MAX_NOTE_CHARS]),)
 
-    def _propose(self, cause: Event, k: int, side: int, reason: str) -> Event:
+    def proposal(self, cause: Event, k: int, side: int, reason: str) -> TradeProposed:
+        """Propose a side for the `k`-th instrument, with the stop and target that rule, vote and settings give it."""
+        self.state.proposed[k] = int(side)  # uncompiled kernels return a numpy scalar
         settings, instrument = self.book.strategy, self.book.instruments[k]
         vote, row = self.state.votes[k], self._features.state.rows[k]
         backing = vote if vote is not None and _BIAS[vote.action] == side else None
@@ -374,7 +380,7 @@ class Strategy(Agent[StrategyState]):
     def _reason(self, k: int, cross: int) -> str:
         """Describe the rule and the vote in words."""
         if self.state.signals.item(k, KILLED):
-            return "the instrument is closing" if self.book.instruments[k].closing else "the kill switch is pulled"
+            return self._out.get(self.book.instruments[k].id, "the kill switch is pulled")
         vote = self.state.votes[k]
         rule = self._rule.state.reasons[k] if self._rule and cross else self._rule_reasons[cross]
         if vote is None:
@@ -385,13 +391,3 @@ class Strategy(Agent[StrategyState]):
 def bias_of(vote: ConsensusReached, book: Book) -> tuple[int, int]:
     """Return a vote as the kernels read it: its direction, and 1 if it is confident enough for mode `override`."""
     return _BIAS[vote.action], int(vote.confidence >= book.strategy.override_confidence)
-
-
-def _rule_reasons(book: Book) -> dict[int, str]:
-    """Return a description of what the rule sees for each direction in which it may point."""
-    settings, sides = book.features, {1: "above", -1: "below", 0: "not yet known against"}
-    if book.strategy.rule == "none":
-        return dict.fromkeys(sides, "no fast brain")  # recorded logs contain these words
-    if book.strategy.rule != "ema_cross":
-        return {0: "the rule has not answered yet"}
-    return {cross: f"EMA {settings.ema_fast} {side} EMA {settings.ema_slow}" for cross, side in sides.items()}

@@ -1,8 +1,8 @@
 """The replay host: merges market data, texts, verdicts, fills and time into one journal and runs the desk on it.
 
 The engine moves events and tracks positions; it makes no decisions. Events are ordered by `observed_at`, then by topic:
-control, fills, verdicts, ticks, bars, tweets, news. The clock comes last, so a deadline passes only after everything
-observed by then has been processed. How the data is split into frames does not affect the log.
+control, fills, verdicts, ticks, bars, tweets, news, funding. The clock comes last, so a deadline passes only after
+everything observed by then has been processed. How the data is split into frames does not affect the log.
 """
 
 from __future__ import annotations
@@ -30,18 +30,19 @@ from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped, RuleFailed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
 from quorum.schemas.topics import TOPIC_OF
 
-ARCHIVED = frozenset(kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news"))
+ARCHIVED = frozenset(kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding"))
 """Types of archived inputs other than market data. They are read one at a time."""
 RANK_OF = {kind: RANKS[topic] for kind, topic in TOPIC_OF.items() if topic in RANKS}
 """Order of events with equal `observed_at`, by type."""
 RANK_OF |= dict.fromkeys((PositionPredicted, PredictionFailed), RANKS["bars"])  # a tie would depend on the frames
 FILLS_RANK = RANKS["fills"]
 MARKET_RANK = RANKS["ticks"]
-CLOCK_RANK = 7
+CLOCK_RANK = len(RANKS)
 PAUSE_RANK = -1
 """Rank of a pause, in which a paced replay waits for wall time. Nothing is journaled."""
 
@@ -314,6 +315,8 @@ class Engine:
             self.now = event.observed_at
         if type(event) in ARCHIVED:
             self._next_input()
+            if type(event) is FundingSettled:
+                self._push_all(self.exchange.on_funding(event))
         entry = replace(event, book=self.desk.book.name, seq=self.seq)
         self.log.journal(entry)
         answers = self.desk.apply(entry)

@@ -9,6 +9,7 @@ from quorum.agents.bulk.layout import Watch
 from quorum.agents.frame import Frame
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import VerdictRequested
 
 
@@ -50,6 +51,9 @@ class Exchange(Protocol):
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:
         """Process one row and return the resulting order events."""
+
+    def on_funding(self, rate: FundingSettled) -> list[Event]:
+        """Return the payment that a funding rate causes, if any."""
 
     def on_time(self, now: int) -> list[Event]:
         """Return the order events that occur at `due`."""

@@ -216,6 +216,7 @@ class Run:
                 *caveats.of_lake(facts),
             ),
             stopped=watch.stop(log.started_at, engine.now),
+            derivatives=watch.derivatives.totals(self.book),
             orders=orders,
             fills=log.counts[OrderFilled],
             run=facts,

@@ -84,6 +84,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """When and why trading stopped; None if the book could trade to the end or never traded."""
     unused: dict[str, str] = {}
     """Settings that had no effect on the run, by path, with the reason."""
+    unfunded: tuple[str, ...] = ()
+    """Perpetuals that were held at a funding time without a rate."""
     failure: str = ""
     """Why the run failed. The other results are then invalid."""
 
@@ -288,12 +290,13 @@ class SweepLog:
             metrics=measure(CURVE_METRICS, curve),
             stopped=self._watch.stop(start, end),
             unused=self._settings.unused(book),
+            unfunded=tuple(self._watch.derivatives.unfunded(book, end)),
         )
 
 
 def _archive_settings(book: Book) -> tuple[object, ...]:
     """Return the settings that determine which events are read from the archive."""
-    return tuple(instrument.id for instrument in book.instruments), book.text.keys
+    return tuple((instrument.id, instrument.kind) for instrument in book.instruments), book.text.keys
 
 
 def _question_settings(book: Book) -> bytes:

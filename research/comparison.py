@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 from msgspec.structs import astuple
 
-from quorum.replay.measures.comparison import HOW_RANKED, ranked, without_effect
+from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 from quorum.replay.measures.metrics import CURVE_METRICS
 from quorum.replay.report.compare import Finished
 from quorum.replay.report.compare import compare as compare_runs
@@ -109,4 +109,4 @@ def _caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
         yield f"{count} of {len(outcomes)} settings failed: {failure}"
     if idle := sum(not one.failure and not one.traded_to_the_end for one in outcomes):
         yield f"{idle} of {len(outcomes)} settings stopped trading early, or never traded."
-    yield from without_effect(outcomes)
+    yield from sweep_caveats(outcomes)

@@ -101,6 +101,7 @@ SIZE = _between(MIN_SIZE, MAX_SIZE, "a size")
 SIZE_OR_ZERO = _between(0, MAX_SIZE, "a size")
 _NOTIONAL = _between(MIN_NOTIONAL, MAX_AMOUNT, "a notional")
 _AMOUNT = _between(0, MAX_AMOUNT, "an amount")
+FUNDING_RATE = _between(-0.1, 0.1, "a funding rate")
 _SETTING = _between(0, MAX_SETTING)
 
 
@@ -116,6 +117,7 @@ def _text(bounds: Length) -> Meta:
 
 NonNegativeFloat = Annotated[float, _number(_NOT_NEGATIVE)]
 NonPositiveFloat = Annotated[float, _number(_NOT_POSITIVE)]
+FundingRate = Annotated[float, _number(FUNDING_RATE)]
 Price = Annotated[float, _number(PRICE)]
 Level = Annotated[float, _number(_LEVEL)]
 Size = Annotated[float, _number(SIZE)]

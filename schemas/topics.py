@@ -83,6 +83,16 @@ TOPICS: tuple[Topic, ...] = (
         is_input=True,
     ),
     Topic(
+        name="funding",
+        events=(market.FundingSettled,),
+        written_by=("prices",),
+        read_by=("sequencer", "prices"),
+        key="instrument",
+        partitions=1,
+        retention_days=30,
+        is_input=True,
+    ),
+    Topic(
         name="tweets",
         events=(texts.TweetPosted,),
         written_by=("texts",),

@@ -10,7 +10,20 @@ from quorum.agents.features import Features
 from quorum.agents.orders import Orders
 from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.rules.money import ZERO, add, exact, multiply, percent_of, subtract, to_tick
+from quorum.agents.rules.margin import Holding, available, largest_entry
+from quorum.agents.rules.money import (
+    COST_STEP,
+    ZERO,
+    add,
+    divide,
+    exact,
+    floor_to_step,
+    magnitude,
+    multiply,
+    percent_of,
+    subtract,
+    to_tick,
+)
 from quorum.agents.rules.sizing import (
     NUMERIC_LIMITS,
     SIDE_OF,
@@ -41,6 +54,7 @@ class Sizer:
         """Keep the other agents, whose state is read but never changed."""
         self.book, self._features, self._portfolio, self._breakers = book, features, portfolio, breakers
         self._orders, self._own = orders, own
+        self._has_margin = book.has_derivatives
         self.use(book.risk)
 
     def use(self, limits: RiskSettings) -> None:
@@ -135,20 +149,39 @@ class Sizer:
             Bound("max_position_pct", position, percent_of(equity, position)),
             Bound("max_exposure_pct", exposure, subtract(percent_of(equity, exposure), others)),
         ]
+        if self._has_margin:
+            bounds.append(self._margin_bound(index))
         notional = limits.get("max_order_notional")
         return bounds if notional is None else [*bounds, Bound("max_order_notional", notional, notional)]
+
+    def _margin_bound(self, index: int) -> Bound:
+        """Return what the margin allows once this instrument's position is closed and all other entries have filled."""
+        portfolio, instrument = self._portfolio, self.book.instruments[index]
+        cash, holdings = add(portfolio.state.cash, multiply(portfolio.quantity(index), portfolio.unit(index))), []
+        for k, (other, position) in enumerate(zip(self.book.instruments, portfolio.state.positions, strict=True)):
+            if k != index:
+                holdings.append(Holding(other, position.quantity, position.cost, self.price(k)))
+                unfilled = subtract(self._orders.most(k), magnitude(position.quantity))
+                cash = subtract(cash, divide(multiply(unfilled, portfolio.unit(k)), other.leverage))
+        most = largest_entry(instrument, available(cash, holdings), self.book.venue.at(instrument.id).taker_bps)
+        return Bound("leverage", Decimal(instrument.leverage), floor_to_step(most, COST_STEP))
 
     def obstacle(self, now: int, index: int, side: int, price: Decimal) -> Denial | None:
         """Return why no position may be opened on this side now, or None if it may."""
         instrument, rule = self.book.instruments[index], self._breakers.halts(index)
         if rule:
             return Denial("breaker", rule)
+        if instrument.expiry and not self.book.is_current(instrument, now):
+            return Denial("not the current contract", "expiry", instrument.expiry)
         if side < 0 and not instrument.shortable:
             return Denial("not shortable")
         if self._orders.open_on(index, side):
             return Denial("the old position is still closing")
         if price < instrument.tick_size:
             return Denial("price below one tick", "tick_size", str(instrument.tick_size), str(price))
+        return self._staleness(now, index)
+
+    def _staleness(self, now: int, index: int) -> Denial | None:
         limits, age_ns = self.limits, now - self.priced_at(index)
         if age_ns > limits.max_price_age_s * NS_PER_S:
             return Denial("stale price", "max_price_age_s", str(limits.max_price_age_s), str(-(-age_ns // NS_PER_S)))

@@ -23,6 +23,7 @@ from quorum.agents.rules.records import (
     signal_of,
     store_vote,
 )
+from quorum.schemas.book.book import Book
 
 
 @inlined
@@ -125,6 +126,23 @@ def called_for(k: int, rows: Floats, signals: Ints, heading: Ints, rules: Ints) 
 
 
 @kernel
+def would_keep(k: int, side: int, rows: Floats, signals: Ints, rules: Ints) -> bool:
+    """Return whether rule and vote would leave a position on this side open."""
+    c, r, signal = row_of(rows, k).closed, rules_of(rules), signal_of(signals, k)
+    return target_of(rule_side(c.bars, c.ema_fast, c.ema_slow, signal, r), side, signal, r) == side
+
+
+@kernel
 def apply_vote(k: int, bias: int, strong: int, signals: Ints, rules: Ints) -> None:
     """Apply a vote to an instrument's signal."""
     store_vote(signals, k, voted(bias, strong, signal_of(signals, k), rules_of(rules)))
+
+
+def rule_reasons(book: Book) -> dict[int, str]:
+    """Return a description of what the rule sees for each direction in which it may point."""
+    settings, sides = book.features, {1: "above", -1: "below", 0: "not yet known against"}
+    if book.strategy.rule == "none":
+        return dict.fromkeys(sides, "no fast brain")  # recorded logs contain these words
+    if book.strategy.rule != "ema_cross":
+        return {0: "the rule has not answered yet"}
+    return {cross: f"EMA {settings.ema_fast} {side} EMA {settings.ema_slow}" for cross, side in sides.items()}

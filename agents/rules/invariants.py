@@ -12,7 +12,7 @@ from quorum.agents.portfolio import PortfolioState
 from quorum.agents.rules.money import ZERO, add, magnitude, subtract
 from quorum.agents.rules.order import SIGN, Order
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.execution import OrderFilled, PositionAdjusted
+from quorum.schemas.events.execution import OrderFilled, PositionAdjusted, forced_by
 
 MOST_MOVE = 2
 """Maximum ratio between a fill's price and the last price, in either direction."""
@@ -23,6 +23,8 @@ def broken_by(event: PositionChanged, order: Order | None, accounts: PortfolioSt
 
     `order` is the order that filled, or None if the book does not know it. `start` is the book's starting cash.
     """
+    if forced := forced_by(event.order):
+        return f"the venue closed the position by {forced}"
     broken = "" if event.reason else _broken_by_fill(order, event.quantity)
     return broken or ("" if is_conserved(accounts, start) else "cash and positions do not add up to the fills")
 

@@ -104,8 +104,8 @@ class Venue:
         return await self._part(book, "positions", "venue_orders")
 
     async def get_futures_positions(self, book: BookId) -> object:
-        """Return all positions with their contract multiplier and notional, and the book's leverage."""
-        note = "Quorum does not tell futures from spot, and knows no margin, funding or liquidation price."
+        """Return all positions with multiplier, notional, margin and liquidation price, and the book's leverage."""
+        note = "`margin` is null on spot. It follows from the book's settings; the venue's own figures may differ."
         return await self._part(book, "positions", "leverage") | {"note": note}
 
     async def get_leverage(self, book: BookId) -> object:

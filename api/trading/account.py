@@ -55,6 +55,8 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
 def _ticker(timeline: Timeline, state: BookState, rules: Instrument, held: InstrumentState, now: int | None) -> Ticker:
     sides: list[Target] = ["long", "short"] if rules.shortable else ["long"]
     is_halted = rules.closing or any(each.key in (state.book, rules.id) for each in state.breakers)
+    if rules.expiry and not timeline.book_at(state.seq).is_current(rules, now or state.at):
+        sides = []
     return Ticker(
         instrument=rules.id,
         price=held.price,
@@ -88,6 +90,7 @@ def _position(held: InstrumentState, ticker: Ticker) -> Position:
         notional=to_cent(held.quantity * price * ticker.multiplier),
         unrealised_pnl=held.unrealised_pnl,
         is_stale=ticker.is_stale,
+        margin=held.margin,
     )
 
 

@@ -11,6 +11,7 @@ from typing import Literal
 
 import msgspec
 
+from quorum.replay.timeline.state import Margin
 from quorum.schemas.events.decisions import Breaker, Target
 from quorum.schemas.events.execution import OrderRole, Side
 
@@ -53,6 +54,8 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
     notional: Decimal
     unrealised_pnl: Decimal | None
     is_stale: bool
+    margin: Margin | None = None
+    """Null on spot."""
 
 
 class VenueOrder(msgspec.Struct, frozen=True, kw_only=True):

@@ -25,7 +25,11 @@ A year of one-minute bars, and later the bars since then:
 \b
 Hourly bars of a perpetual, into a bucket:
   quorum backfill ohlcv --exchange binance --symbol BTC/USDT:USDT --timeframe 1h \\
-    --instrument BTC/USDT@binance-perp --since 2020-01-01 --into s3://lake/archive
+    --since 2020-01-01 --into s3://lake/archive
+
+\b
+The funding rates of a perpetual:
+  quorum backfill funding --exchange binance --symbol BTC/USDT:USDT --since 2025-01-01
 
 \b
 Every trade of a day:
@@ -43,7 +47,10 @@ def register(app: typer.Typer) -> None:
 
 
 def backfill_(
-    what: Annotated[Literal["ohlcv", "trades"], typer.Argument(help="ohlcv: bars; trades: every trade.")],
+    what: Annotated[
+        Literal["ohlcv", "trades", "funding"],
+        typer.Argument(help="ohlcv: bars; trades: every trade; funding: a perpetual's rates."),
+    ],
     exchange: Annotated[str, typer.Option(help="ccxt's name: binance, kraken, coinbase.")],
     symbol: Annotated[str, typer.Option(help="ccxt's name: BTC/USDT; BTC/USDT:USDT for the perpetual.")],
     since: Annotated[str, typer.Option(help="Start, UTC: 2020-01-01; bars count by their close.")],
@@ -73,7 +80,7 @@ def backfill_(
     request = BackfillRequest(
         exchange=exchange,
         symbol=symbol,
-        kind="bars" if what == "ohlcv" else "trades",
+        kind="bars" if what == "ohlcv" else what,
         timeframe=timeframe if what == "ohlcv" else "",
         interval_ns=parse_interval(timeframe) if what == "ohlcv" else 0,
         instrument=check_instrument(instrument or f"{symbol}@{exchange}"),
@@ -99,6 +106,8 @@ async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> 
     async with Venue(connect(request.exchange), request.symbol) as venue:
         if request.kind == "bars":
             venue.check_candles(request.timeframe)
+        elif request.kind == "funding":
+            venue.check_funding()
         else:
             venue.check_trades()
         return await backfill(venue, store, request, progress)

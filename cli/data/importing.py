@@ -38,6 +38,10 @@ Trades and quotes, from a LEAN zip or a raw recording:
   quorum import ticks futures.raw.gz --instrument BTC/USDT@binance-perp --into archive
 
 \b
+Funding rates of a perpetual, as fractions (0.0001 is 0.01 %):
+  quorum import funding rates.csv --instrument BTC/USDT:USDT@binance --into archive
+
+\b
 Texts; use --check to see the report without writing anything:
   quorum import tweets tweets.jsonl.gz --key BTC --source some_account --into archive --check
   quorum import news news.jsonl --key BTC --into archive --json
@@ -49,6 +53,7 @@ MAX_TABLES = 3
 MAX_NAMED = 5
 
 
+Kind = Annotated[Literal["bars", "ticks", "funding", "tweets", "news"], typer.Argument(help="What the files contain.")]
 Paths = Annotated[list[Path], typer.Argument(help="Files or folders: CSV, JSON (.gz), Parquet, LEAN zips, recordings.")]
 InstrumentId = Annotated[
     str, typer.Option(help="Instrument of the market data: SYMBOL@venue; {file} is the file's name.")
@@ -65,7 +70,7 @@ def register(app: typer.Typer) -> None:
 
 
 def import_(
-    kind: Annotated[Literal["bars", "ticks", "tweets", "news"], typer.Argument(help="What the files contain.")],
+    kind: Kind,
     paths: Paths,
     into: Annotated[Path, typer.Option(help="Archive folder; created if missing.")],
     instrument: InstrumentId = "",

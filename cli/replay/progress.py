@@ -75,6 +75,9 @@ def print_summary(summary: Summary | Unlogged) -> None:
         )
     else:
         console.print(_table(summary))
+    if totals := summary.derivatives:
+        paid = f"{totals.funding_paid:,.2f} {summary.currency} in {totals.funding_payments:,} payments"
+        console.print(f"funding paid: {paid}; liquidations: {totals.liquidations:,}", highlight=False, soft_wrap=True)
     if summary.interrupted:
         console.print("Partial: the run was interrupted.", style="bold")
     for caveat in summary.caveats:

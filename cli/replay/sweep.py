@@ -165,7 +165,7 @@ def _print(outcomes: Sequence[Outcome]) -> None:
     from rich.table import Table
 
     from quorum.cli.console import Console
-    from quorum.replay.measures.comparison import HOW_RANKED, ranked, without_effect
+    from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
     title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else None
@@ -182,7 +182,7 @@ def _print(outcomes: Sequence[Outcome]) -> None:
     console.print(table)
     if not all(outcome.traded_to_the_end for outcome in best):
         console.print(HOW_RANKED, highlight=False, soft_wrap=True)
-    for sentence in without_effect(outcomes):
+    for sentence in sweep_caveats(outcomes):
         console.print(sentence, style="bold yellow", highlight=False, soft_wrap=True)
     for failure in sorted({outcome.failure for outcome in outcomes if outcome.failure}):
         console.print(f"failed: {failure}", highlight=False)

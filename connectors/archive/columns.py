@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, MAX_CLOCK_SKEW_NS
-from quorum.schemas.fields import POSITIVE_INT, PRICE, SIZE, SIZE_OR_ZERO, Range
+from quorum.schemas.fields import FUNDING_RATE, POSITIVE_INT, PRICE, SIZE, SIZE_OR_ZERO, Range
 
 Columns = Mapping[str, npt.NDArray[Any]]
 Mask = npt.NDArray[np.bool_]
@@ -63,6 +63,7 @@ RULES: dict[str, tuple[Rule, ...]] = {
         _in_range("open"),
         _in_range("close"),
     ),
+    "funding": (*_TIMES, _bounded("rate", FUNDING_RATE)),
     "trades": (
         *_TIMES,
         _bounded("price", PRICE),

@@ -62,6 +62,7 @@ SCHEMAS: dict[str, pa.Schema] = {
         ("url", pa.string()),
     ),
     "news": _text(("source", pa.string()), ("title", pa.string()), ("text", pa.string()), ("url", pa.string())),
+    "funding": _text(("rate", pa.float64())),
     "verdicts": EVENTS,
     "control": EVENTS,
 }
@@ -85,9 +86,9 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
     """Add a source's rows of one kind to an archive, and return the keys of its files.
 
     Rows may be in any order and must have the columns of `SCHEMAS[kind]`, without nulls. There is one file per day (for
-    ticks per hour; for a week or more of bars per month). Existing files of the source with the same keys are replaced,
-    and others are kept; see `discard`. A folder gets all files or, on an error or interrupt, none; in a bucket each
-    file is atomic. Raises ArchiveError and, for a bucket, StoreError.
+    ticks per hour; for a week or more of bars or rates per month). Existing files of the source with the same keys are
+    replaced, and others are kept; see `discard`. A folder gets all files or, on an error or interrupt, none; in a
+    bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
     """
     store = store_of(root)
     parts = _partitions(kind, _sorted(kind, _conform(kind, table)), source_digest(source))
@@ -154,7 +155,7 @@ def _starts(topic: str, times: npt.NDArray[np.datetime64]) -> list[int]:
     if topic == "ticks":
         return _period_starts(times, "h")
     days = _period_starts(times, "D")
-    if topic != "bars":
+    if topic not in ("bars", "funding"):
         return days
     starts = []
     for lo, hi in pairwise([*_period_starts(times, "M"), len(times)]):

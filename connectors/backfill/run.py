@@ -27,7 +27,7 @@ from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import Dropped, Gaps, Report
 from quorum.connectors.importers.settings import Settings
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.errors import VenueError
 
 PORTIONS = 4
@@ -74,12 +74,14 @@ async def backfill(
         work = iter([portion for span in spans for portion in cut(span)])
         job = _Job(venue, store, request, completed, outcome, progress, asyncio.Semaphore(CALLS))
         await _gather([job.run(work) for _ in range(PORTIONS)])
-    outcome.gaps = _gaps(store, request, outcome.begins_ns)
+    outcome.gaps = (
+        _funding_gaps(store, request) if request.kind == "funding" else _gaps(store, request, outcome.begins_ns)
+    )
     return outcome
 
 
 def _cut(kind: str) -> Callable[[Span], Iterator[Span]]:
-    return months if kind == "bars" else hours
+    return hours if kind == "trades" else months
 
 
 async def _gather(jobs: list[Coroutine[Any, Any, T]]) -> list[T]:
@@ -95,6 +97,8 @@ async def _gather(jobs: list[Coroutine[Any, Any, T]]) -> list[T]:
 
 async def _first_available_ns(venue: Venue, request: BackfillRequest) -> int:
     """Return where the exchange's own data begins. Earlier years are neither requested nor recorded as complete."""
+    if request.kind == "funding":
+        return 0
     if request.kind == "trades":
         return (await venue.first_trade() or 0) * NS_PER_MS
     first = await venue.first_candle(request.timeframe, EARLIEST_MS)
@@ -121,7 +125,7 @@ class _Job:
     async def run(self, work: Iterator[Span]) -> None:
         """Process portions until none is left."""
         for portion in work:
-            fetch = self._bars if self.request.kind == "bars" else self._trades
+            fetch = {"bars": self._bars, "trades": self._trades, "funding": self._funding}[self.request.kind]
             self._save(portion, await fetch(portion))
 
     async def _bars(self, portion: Span) -> pa.Table:
@@ -151,6 +155,14 @@ class _Job:
                 at = reached
         self.progress(until - at)
         return _trades(found, self.request)
+
+    async def _funding(self, portion: Span) -> pa.Table:
+        async with self.calls:
+            found = await self.venue.funding(portion[0] // NS_PER_MS, portion[1] // NS_PER_MS)
+        self.progress(portion[1] - portion[0])
+        key, times = self.request.instrument, [at * NS_PER_MS for at, _ in found]
+        ids, rates = [market_id(key, "funding", at) for at in times], [rate for _, rate in found]
+        return pa.table([ids, [key] * len(ids), times, times, rates], schema=_plain_schema("funding"))
 
     def _save(self, portion: Span, fetched: pa.Table) -> None:
         """Write a portion to the archive, merged with existing rows of its month or hour, and record it as complete."""
@@ -194,9 +206,9 @@ def _settings(request: BackfillRequest) -> Settings:
 
 
 def _folder(kind: str, at_ns: int) -> str:
-    """Return the folder of a bar's month or a trade's hour, relative to the topic's."""
+    """Return the folder of a trade's hour or another row's month, relative to the topic's."""
     at = np.datetime64(at_ns, "ns").astype("datetime64[s]").item()
-    return f"{at:year=%Y/month=%m/}" if kind == "bars" else f"{at:year=%Y/month=%m/day=%d/hour=%H/}"
+    return f"{at:year=%Y/month=%m/}" if kind != "trades" else f"{at:year=%Y/month=%m/day=%d/hour=%H/}"
 
 
 def _files(store: Store, request: BackfillRequest, folder: str) -> list[ArchiveFile]:
@@ -229,10 +241,24 @@ def _trades(trades: list[Trade], request: BackfillRequest) -> pa.Table:
 
 def _table(request: BackfillRequest, number: Any, at: Any, values: list[Any]) -> pa.Table:  # noqa: ANN401 - arrays of either kind
     """Return a table in the archive's columns. The exchange has no receive times, so `occurred_at` is used."""
-    schema = SCHEMAS[request.kind]
-    plain = pa.schema([(each.name, pa.string() if each.name == "key" else each.type) for each in schema])
     key = pa.array([request.instrument] * len(at), pa.string())
-    return pa.table([key, number, at, at, *values], schema=plain)
+    return pa.table([key, number, at, at, *values], schema=_plain_schema(request.kind))
+
+
+def _plain_schema(kind: str) -> pa.Schema:
+    return pa.schema([(each.name, pa.string() if each.name == "key" else each.type) for each in SCHEMAS[kind]])
+
+
+def _funding_gaps(store: Store, request: BackfillRequest) -> Gaps:
+    """Count the periods of eight hours, the longest between two payments at the large venues, that have no rate."""
+    step, counter = NS_PER_DAY // 3, GapCounter("funding periods of 8 h")
+    counter.expect(-(-request.since_ns // step), request.since_ns)
+    for file in sorted(_files(store, request, "")):
+        at = read_columns(store, file, ("observed_at",))["observed_at"].to_numpy()
+        periods = np.unique(at[(at >= request.since_ns) & (at < request.until_ns)] // step)
+        counter.add(periods, periods * step)
+    counter.end(-(-request.until_ns // step))
+    return counter.gaps()
 
 
 def _gaps(store: Store, request: BackfillRequest, begins_ns: int) -> Gaps:

@@ -24,7 +24,7 @@ class BackfillRequest(msgspec.Struct, frozen=True, kw_only=True):
     symbol: str
     """ccxt's symbol: `BTC/USDT`, `BTC/USDT:USDT`."""
     kind: str
-    """`bars` or `trades`."""
+    """`bars`, `trades` or `funding`."""
     timeframe: str = ""
     """Length of bars, such as `1m`."""
     interval_ns: int = 0

@@ -11,12 +11,13 @@ import random
 import time
 from collections.abc import AsyncIterator, Callable
 from difflib import get_close_matches
+from functools import partial
 from typing import Any, Self, TypeAlias
 
 import aiohttp
 import ccxt.async_support as ccxt
 
-from quorum.connectors.feeds.venue import require_json, retry_after_s
+from quorum.connectors.feeds.venue import rates_between, require_json, retry_after_s, why_no_rates
 from quorum.connectors.importers.report import printable
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import VenueError
@@ -94,6 +95,16 @@ class Venue:
                 f"--exchange {self.name}: its trades cannot be fetched completely; choose one of"
                 f" {', '.join((*NUMBERED, *CURSORED))}, or fetch candles with `quorum backfill ohlcv`"
             )
+
+    def check_funding(self) -> None:
+        """Raise VenueError unless the market is a perpetual whose past rates can be fetched."""
+        if problem := why_no_rates(self._exchange, self.symbol):
+            raise VenueError(problem)
+
+    async def funding(self, since: int, until: int) -> list[tuple[int, float | None]]:
+        """Return the times and rates of funding in [since, until), in ms."""
+        fetch = partial(self._request, self._exchange.fetch_funding_rate_history, self.symbol)
+        return await rates_between(fetch, since, until)
 
     @property
     def page(self) -> int:

@@ -9,18 +9,36 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Sequence
+from functools import partial
 from typing import Any
 
 from quorum.connectors.feeds.market import Fields, quote_of, same_quote
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.feeds.trade_feed import Bars, TradeFeed
-from quorum.connectors.feeds.venue import TRAITS, Traits, as_feed_error, interval_ns_of, make_venue, next_update, tap
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.connectors.feeds.venue import (
+    TRAITS,
+    Traits,
+    as_feed_error,
+    interval_ns_of,
+    make_venue,
+    next_update,
+    rates_between,
+    tap,
+    why_no_rates,
+)
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.errors import FeedError
-from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 
-_EVENT_TYPES: dict[str, type[Event]] = {"trades": TradeTicked, "quotes": QuoteTicked, "bars": BarClosed}
+FUNDING_POLL_S = 30.0
+"""Half the default of `stale_s`, so that a feed of nothing but rates does not count as silent."""
+_EVENT_TYPES: dict[str, type[Event]] = {
+    "trades": TradeTicked,
+    "quotes": QuoteTicked,
+    "bars": BarClosed,
+    "funding": FundingSettled,
+}
 
 
 class Exchange:
@@ -86,6 +104,10 @@ class Exchange:
                 bars = Bars(venue, symbol, key, sink, settings.interval, self._interval_ns)
                 bars.resume(since.get((BarClosed, key)), backfill_ns)
                 coroutines.append(bars.watch() if venue.has.get("watchOHLCV") and not polls else bars.poll())
+            if "funding" in settings.tell:
+                newest = since.get((FundingSettled, key))
+                after_ns = max(newest.occurred_at if newest else 0, sink.now() - backfill_ns)
+                coroutines.append(_poll_funding(venue, symbol, key, sink, after_ns, is_alone=len(settings.tell) == 1))
         if "quotes" in settings.tell:
             coroutines += [self._poll_quotes(venue, quotes, sink)] if polls else quotes.watch(venue)
         return coroutines
@@ -108,6 +130,27 @@ async def _watch_trades(venue: Any, symbol: str, trade_feed: TradeFeed) -> None:
         await trade_feed.repair()
     while True:
         await trade_feed.process(await next_update(venue.watch_trades(symbol)))
+
+
+async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns: int, *, is_alone: bool) -> None:  # noqa: ANN401
+    """Publish each rate after `after_ns` once the venue lists it. Raises FeedError if the market has no rates.
+
+    A poll is a sign of life only if the feed has nothing else (`is_alone`), or it would hide a dead price stream.
+    """
+    if problem := why_no_rates(venue, symbol):
+        raise FeedError(problem)
+    fetch = partial(venue.fetch_funding_rate_history, symbol)
+    while True:
+        for at, rate in await rates_between(fetch, after_ns // NS_PER_MS + 1, sink.now() // NS_PER_MS):
+            after_ns = at * NS_PER_MS
+            if rate is None:
+                sink.refuse(f"{key}: a funding rate cannot be read")
+            else:
+                id = market_id(key, "funding", after_ns)
+                sink.put(FundingSettled(id=id, key=key, occurred_at=after_ns, observed_at=sink.now(), rate=float(rate)))
+        if is_alone:
+            sink.heartbeat()
+        await asyncio.sleep(FUNDING_POLL_S)
 
 
 class Quotes:

@@ -41,7 +41,7 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     """ccxt's symbols: BTC/USDT, or BTC/USDT:USDT for a perpetual."""
     keys: dict[Name, Name] = {}
     """Event key by symbol; the default is `SYMBOL@EXCHANGE`."""
-    tell: Annotated[tuple[Literal["trades", "quotes", "bars"], ...], Meta(min_length=1)] = ("trades",)
+    tell: Annotated[tuple[Literal["trades", "quotes", "bars", "funding"], ...], Meta(min_length=1)] = ("trades",)
     interval: Name = "1m"
     """Length of the bars."""
     transport: Literal["websocket", "rest"] = "websocket"

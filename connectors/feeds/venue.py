@@ -25,6 +25,8 @@ from quorum.schemas.errors import FeedError
 
 TRADE_BUFFER_SIZE = 10_000
 """Number of trades that ccxt buffers while a gap is repaired."""
+RATES_PER_PAGE = 100
+"""Funding rates per request; OKX returns no more."""
 MAX_REASON_CHARS = 300
 FIRST_ERROR_STATUS = 400
 Ticker = dict[str, Any]
@@ -239,3 +241,25 @@ def interval_ns_of(timeframe: str) -> int:
     if seconds <= 0 or timeframe.endswith(("M", "y")):
         raise FeedError(f"interval {timeframe}: write a number and a unit (s, m, h, d or w), such as 1m")
     return int(seconds) * NS_PER_S
+
+
+def why_no_rates(venue: Any, symbol: str) -> str:  # noqa: ANN401 - ccxt's classes share no useful type
+    """Return why a market has no rates to fetch, or an empty string."""
+    if not venue.markets[symbol].get("swap"):
+        return f"{symbol} is not a perpetual, so it has no funding; name one, such as BTC/USDT:USDT"
+    if not venue.has.get("fetchFundingRateHistory"):
+        return f"ccxt cannot fetch funding rates from {venue.id}; use `quorum import funding`"
+    return ""
+
+
+async def rates_between(
+    fetch: Callable[[int, int], Awaitable[Any]], since: int, until: int
+) -> list[tuple[int, float | None]]:
+    """Return the times and funding rates in [since, until), in ms. `fetch` takes a start and a number of rates."""
+    found: dict[int, float | None] = {}
+    while since < until:
+        answer = await fetch(since, RATES_PER_PAGE)
+        page = {each["timestamp"]: each["fundingRate"] for each in answer if (each["timestamp"] or 0) >= since}
+        found |= page
+        since = max(page, default=until) + 1
+    return [(at, found[at]) for at in sorted(found) if at < until]

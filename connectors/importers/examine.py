@@ -32,7 +32,7 @@ def examine(batch: Batch, settings: Settings) -> pa.Table:
     table = _sorted(table, batch.report)
     if batch.kind in MARKET_KINDS and not batch.numbered:
         table = set_column(table, "number", _numbers(table))
-    check = _without_faults if batch.kind in MARKET_KINDS else _without_bad_texts
+    check = _without_bad_texts if batch.kind in _NAMED else _without_faults
     table = check(batch, table)
     table = _without_duplicates(batch, table)
     batch.report.rows_kept = table.num_rows

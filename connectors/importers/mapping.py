@@ -42,6 +42,11 @@ ALIASES: dict[str, dict[str, tuple[str, ...]]] = {
         "bid_size": ("bid_size", "bid_sz", "bid_qty", "bid_volume", "best_bid_qty"),
         "ask_size": ("ask_size", "ask_sz", "ask_qty", "ask_volume", "best_ask_qty"),
     },
+    "funding": {
+        "ts": ("funding_time", "fundingtime", "calc_time", *_TIME),
+        "observed_at": _RECEIVED,
+        "rate": ("rate", "funding_rate", "fundingrate", "last_funding_rate"),
+    },
     "tweets": {
         "ts": ("ts", "created_at", *_TIME[1:]),
         "observed_at": _RECEIVED,
@@ -70,6 +75,7 @@ REQUIRED = {
     "bars": ("ts", "open", "high", "low", "close"),
     "trades": ("price", "size"),
     "quotes": ("bid", "ask", "bid_size", "ask_size"),
+    "funding": ("ts", "rate"),
     "tweets": ("ts", "text"),
     "news": ("ts", "title"),
 }

@@ -1,4 +1,4 @@
-"""Converts bars, trades and quotes of a plain table (CSV, JSON lines, Parquet) to a batch in archive columns."""
+"""Converts bars, ticks and funding rates of a plain table (CSV, JSON lines, Parquet) to a batch in archive columns."""
 
 from __future__ import annotations
 
@@ -24,10 +24,11 @@ from quorum.connectors.importers.values import (
     times,
     with_times,
 )
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.errors import ArchiveError
 
 _VALUES = {
+    "funding": ("rate",),
     "bars": ("open", "high", "low", "close", "volume"),
     "trades": ("price", "size"),
     "quotes": ("bid", "ask", "bid_size", "ask_size"),
@@ -53,8 +54,13 @@ def market_batch(path: Path, table: pa.Table, settings: Settings, report: Report
     columns |= _bar_times(path, picked, settings, report) if kind == "bars" else _times(picked, settings, report)
     if kind == "trades":
         columns["side"] = _side(picked, rows, report)
-    numbered = kind == "bars" or "number" in picked
-    if kind != "bars":
+    numbered = kind in ("bars", "funding") or "number" in picked
+    if kind == "funding":
+        _require_settled(path, columns["occurred_at"])
+        columns["id"] = pa.array(
+            [market_id(instrument, kind, at or 0) for at in columns["occurred_at"].to_pylist()], pa.string()
+        )
+    elif kind != "bars":
         columns["number"] = integers(picked["number"]) if numbered else pa.nulls(rows, pa.int64())
     if not numbered:
         report.notes.append("no id in the source: rows are numbered by time, and duplicates cannot be detected")
@@ -63,6 +69,13 @@ def market_batch(path: Path, table: pa.Table, settings: Settings, report: Report
     batch.timed = "ts" in picked
     batch.numbered = numbered
     return batch
+
+
+def _require_settled(path: Path, at: pa.ChunkedArray) -> None:
+    """Raise ArchiveError for samples of the predicted rate, each of which a replay would charge in full."""
+    steps = np.diff(np.unique(pc.drop_null(at).to_numpy()))
+    if len(steps) and np.median(steps) < 59 * NS_PER_MIN:
+        raise ArchiveError(f"{path}: the rates are less than an hour apart; keep one row for each payment")
 
 
 def _times(picked: Picked, settings: Settings, report: Report) -> dict[str, pa.ChunkedArray]:

@@ -131,7 +131,7 @@ def _batches(path: Path, settings: Settings, report: Report, progress: Progress)
             report.notes.append(f"--tz {settings.tz} has no effect: recordings contain Unix times")
         yield from read_binance(path, settings, report, progress)
     else:
-        make = market_batch if settings.kind in ("bars", "ticks") else text_batch
+        make = market_batch if settings.kind in ("bars", "ticks", "funding") else text_batch
         table = read_raw(path, settings.columns, report, progress)
         if table.num_rows or report.dropped:
             yield make(path, table, settings, report)

@@ -13,7 +13,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
 MAX_INTERVAL_NS = 366 * NS_PER_DAY
-Kind = Literal["bars", "ticks", "tweets", "news"]
+Kind = Literal["bars", "ticks", "funding", "tweets", "news"]
 Form = Literal["auto", "plain", "lean", "binance-ws"]
 TimeUnit = Literal["auto", "iso", "s", "ms", "us", "ns"]
 _INTERVAL = re.compile(r"(\d+)(s|m|h|d)")

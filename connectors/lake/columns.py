@@ -11,11 +11,11 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 
-from quorum.connectors.archive.folders import SCHEMAS, TEXT_KINDS
+from quorum.connectors.archive.folders import SCHEMAS
 from quorum.connectors.lake.layout import values_of
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode
-from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
 _SIDES = {"buy": 1, "sell": -1, "unknown": 0}
@@ -166,11 +166,11 @@ def _bars(table: pa.Table) -> list[Event]:
     ]
 
 
-def _text_columns(events: Sequence[Event], kind: str) -> EventColumns:
+def _flat_columns(events: Sequence[Event], kind: str) -> EventColumns:
     return EventColumns(_fields(events, " ".join(SCHEMAS[kind].names)), [_is_plain(event) for event in events])
 
 
-def _texts(table: pa.Table, kind: str, event: type[Event]) -> list[Event]:
+def _flat_events(table: pa.Table, kind: str, event: type[Event]) -> list[Event]:
     return [event(**row) for row in table.select(SCHEMAS[kind].names).to_pylist()]
 
 
@@ -187,7 +187,8 @@ def _lists(table: pa.Table, names: str) -> list[list[Any]]:
     return [values_of(table[name]) for name in names.split()]
 
 
-_TEXTS: dict[str, type[Event]] = {"tweets": TweetPosted, "news": NewsPublished}
+_FLAT: dict[str, type[Event]] = {"tweets": TweetPosted, "news": NewsPublished, "funding": FundingSettled}
+"""Kinds whose columns are the fields of their event."""
 _FORMS: dict[str, Form] = {
     "trades": Form("trades", SCHEMAS["trades"], _trade_columns, _trades),
     "quotes": Form("quotes", SCHEMAS["quotes"], _quote_columns, _quotes),
@@ -196,9 +197,9 @@ _FORMS: dict[str, Form] = {
     kind: Form(
         kind,
         SCHEMAS[kind],
-        lambda events, kind=kind: _text_columns(events, kind),  # type: ignore[misc]
-        lambda table, kind=kind: _texts(table, kind, _TEXTS[kind]),  # type: ignore[misc]
+        lambda events, kind=kind: _flat_columns(events, kind),  # type: ignore[misc]
+        lambda table, kind=kind: _flat_events(table, kind, _FLAT[kind]),  # type: ignore[misc]
     )
-    for kind in TEXT_KINDS
+    for kind in _FLAT
 }
 _KINDS: dict[type[Event], str] = {TradeTicked: "trades", QuoteTicked: "quotes", BarClosed: "bars"}

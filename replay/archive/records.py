@@ -1,4 +1,4 @@
-"""Reads texts, commands and verdicts of an archive as events, merged into the total order.
+"""Reads texts, funding rates, commands and verdicts of an archive as events, merged into the total order.
 
 Duplicates are dropped: if two records within a few thousand of each other have the same id, only the first is used.
 """
@@ -19,11 +19,12 @@ from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
-RANKS = {"control": 0, "fills": 1, "verdicts": 2, "ticks": 3, "bars": 4, "tweets": 5, "news": 6}
+RANKS = {"control": 0, "fills": 1, "verdicts": 2, "ticks": 3, "bars": 4, "tweets": 5, "news": 6, "funding": 7}
 """Order of topics for events with the same time."""
-_TEXTS: dict[str, type[Event]] = {"tweets": TweetPosted, "news": NewsPublished}
+_TYPES: dict[str, type[Event]] = {"tweets": TweetPosted, "news": NewsPublished, "funding": FundingSettled}
 Ranked = tuple[int, int, str, str, Event]
 
 
@@ -74,7 +75,7 @@ def _event(file: SourceFile, row: int, record: dict[str, Any]) -> Event:
     try:
         if file.kind in EVENT_KINDS:
             return decode(record["event"])
-        event = _TEXTS[file.kind](**record)
+        event = _TYPES[file.kind](**record)
         check(event)
     except RefusedError as error:
         raise ArchiveError(f"{file.place}: row {row:,}: {error}") from None

@@ -109,6 +109,11 @@ class Archive:
         """Return tweets and news in the total order, limited to the book's text keys if it names any."""
         return self._events(TEXT_KINDS, frozenset(self._book.text.keys) or None)
 
+    def funding(self) -> Iterator[Event]:
+        """Return the rates of the book's perpetuals from the first price on; an earlier one would start the run."""
+        keys = frozenset(each.id for each in self._book.instruments if each.kind == "perpetual")
+        return (rate for rate in (self._events(("funding",), keys) if keys else ()) if rate.observed_at >= self.span[0])
+
     def control(self) -> Iterator[Event]:
         """Return the commands to this book in the total order."""
         return self._events(("control",), frozenset((self._book.name,)))
@@ -236,7 +241,10 @@ def _groups(sequence: Iterable[SourceFile]) -> Iterator[list[SourceFile]]:
 
 
 def archived_inputs(source: Archive) -> Iterator[Event]:
-    """Merge an archive's texts and commands in journal order."""
+    """Merge an archive's texts, commands and funding rates in journal order."""
     return heapq.merge(
-        source.control(), source.texts(), key=lambda event: (event.observed_at, RANKS[TOPIC_OF[type(event)]])
+        source.control(),
+        source.texts(),
+        source.funding(),
+        key=lambda event: (event.observed_at, RANKS[TOPIC_OF[type(event)]]),
     )

@@ -92,8 +92,10 @@ def _round_against(price: Decimal, side: Side, tick: Decimal) -> Decimal:
 
 
 def refusal(order: OrderRequested, instrument: Instrument) -> str:
-    """Return why an order violates an instrument's lot size or tick size, or an empty string if it does not."""
+    """Return why an order violates an instrument's expiry, lot size or tick size, or an empty string if it does not."""
     quantity = order.quantity
+    if instrument.expiry and order.observed_at >= instrument.expires_at:
+        return f"the contract expired at {instrument.expiry}"
     if quantity <= ZERO or remainder(quantity, instrument.lot_size):
         return f"quantity {quantity} is not a multiple of the lot size {instrument.lot_size}"
     name = _PRICE_FIELD[order.order_type]

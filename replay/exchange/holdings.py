@@ -30,6 +30,20 @@ class Opened(msgspec.Struct, frozen=True):
     price: Decimal = ZERO
 
 
+class Carried(msgspec.Struct):
+    """What `clearing` remembers of a position. Times are in ns."""
+
+    cost: Decimal = ZERO
+    fills: list[tuple[int, Decimal]] = []
+    """Time and signed quantity of the latest fills."""
+    last_fill: str = ""
+    known_at: int = 0
+    """When the book learns of the last fill."""
+    entered_at: int = 0
+    """When an order last took liquidity to add to the position."""
+    funded_at: int = 0
+
+
 class ExchangeState(msgspec.Struct, kw_only=True):
     """The exchange's complete state. Lists and arrays are indexed by instrument, in the book's order."""
 
@@ -42,6 +56,9 @@ class ExchangeState(msgspec.Struct, kw_only=True):
     """Ids of the orders that were accepted or refused, oldest first."""
     seen: Seen
     opened: list[Opened]
+    carried: dict[str, Carried] = {}
+    spent: Decimal = ZERO
+    """Cash paid for positions, fees and funding so far."""
 
     def moved_to(self, instruments: Iterable[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""
@@ -60,6 +77,8 @@ class ExchangeState(msgspec.Struct, kw_only=True):
             positions=moves.items(self.positions, fresh.positions),
             orders=moves.indexed(self.orders),
             known=self.known,
+            carried=self.carried,
+            spent=self.spent,
             seen=Seen(*map(moves.rows, self.seen, fresh.seen)),
             opened=moves.items(self.opened, fresh.opened),
         )

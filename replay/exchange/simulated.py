@@ -8,16 +8,15 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from decimal import Decimal
-from typing import Any
 
 import numpy as np
-from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER, pack, unpack
 from quorum.agents.bulk.layout import UNBOUNDED, Watch
 from quorum.agents.bulk.touch import first_touch
 from quorum.agents.frame import BAR, TRADE, Frame
 from quorum.agents.rules.money import ZERO, add, plain
+from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs, below_min_notional, refusal
 from quorum.replay.exchange.holdings import ExchangeState, Holdings, empty_state
 from quorum.replay.exchange.matching import (
@@ -37,20 +36,20 @@ from quorum.replay.exchange.matching import (
     turn,
     would_take,
 )
-from quorum.schemas.base import NS_PER_MS, Event, derived_id
+from quorum.replay.exchange.replies import Replies
+from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import (
     CancelRequested,
     OrderAccepted,
-    OrderCanceled,
     OrderExpired,
     OrderFilled,
     OrderRejected,
     OrderRequested,
     Side,
 )
+from quorum.schemas.events.market import FundingSettled
 
-Arrival = OrderAccepted | OrderRejected | OrderExpired
 STOPPED = "its stop or target was reached"
 WOULD_TAKE = "the post-only order would have taken liquidity"
 REMEMBERED_ORDERS = 10_000
@@ -67,11 +66,12 @@ class SimulatedExchange:
 
     def __init__(self, book: Book) -> None:
         """Start without positions. `book.venue` sets costs and delays."""
-        self._book = book.name
+        self._book = book
         self._instruments = book.instruments
         self._index = {instrument.id: i for i, instrument in enumerate(book.instruments)}
         self._latency_ns = book.venue.latency_ms * NS_PER_MS
         self._costs = [Costs(book.venue.at(instrument.id)) for instrument in book.instruments]
+        self._replies = Replies(book.name, self._latency_ns)
         self._start(empty_state(self._index))
 
     def _start(self, state: ExchangeState) -> None:
@@ -87,6 +87,7 @@ class SimulatedExchange:
         for order in state.orders.values():
             self._working[order.index].append(order)
         self._holdings = Holdings(self._instruments, state.positions, state.opened, self._working)
+        self._clearing = Clearing(self._book, state)
         self.watch = Watch(np.full(count, NEVER, np.int64), np.full((count, 4), UNBOUNDED))
         """Times and prices from which a row may affect a working order. All other rows are quiet."""
         self._tight = [UNBOUNDED] * count
@@ -98,13 +99,13 @@ class SimulatedExchange:
 
     @property
     def working(self) -> int:
-        """Number of orders that are working or on their way to the venue."""
-        return len(self._state.orders)
+        """Number of orders that are working or on their way to the venue, and of positions on margin."""
+        return len(self._state.orders) + len(self._clearing.watched)
 
     @property
     def asked(self) -> frozenset[str]:
-        """Instruments of the orders that are working or on their way to the venue."""
-        return frozenset(order.request.instrument for order in self._state.orders.values())
+        """Instruments of those orders and positions."""
+        return frozenset(name for name, k in self._index.items() if self._working[k] or k in self._clearing.watched)
 
     def snapshot(self) -> bytes:
         """Encode the exchange's complete state."""
@@ -120,7 +121,7 @@ class SimulatedExchange:
 
     def _refresh(self, index: int) -> None:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
-        wake_at, due, bounds = NEVER, NEVER, UNBOUNDED
+        wake_at, (due, bounds) = NEVER, self._clearing.watched.get(index, (NEVER, UNBOUNDED))
         for order in self._working[index]:
             if order.ends_at < due and not order.awaits_row:
                 due = order.ends_at
@@ -139,6 +140,14 @@ class SimulatedExchange:
             self._dues[index] = due
             self.due = min(self._dues)
 
+    def _review(self) -> None:
+        """Recompute the same for all perpetuals and futures. Called whenever the margin may have changed."""
+        if self._clearing.contracts:
+            self._read()
+            self._clearing.review()
+            for index in self._clearing.contracts:
+                self._refresh(index)
+
     # Orders
 
     def submit(self, order: OrderRequested) -> list[Event]:
@@ -148,11 +157,11 @@ class SimulatedExchange:
         self._remember(order.id)
         active_at = order.observed_at + self._latency_ns
         if is_late(order, active_at):
-            return [self._answer(OrderExpired, order, active_at)]
+            return [self._replies.first(OrderExpired, order, active_at)]
         index = self._index.get(order.instrument, -1)
         reason = self._refusal(order, index)
         if reason:
-            return [self._answer(OrderRejected, order, active_at, reason=reason)]
+            return [self._replies.first(OrderRejected, order, active_at, reason=reason)]
         working = Working(
             request=order,
             index=index,
@@ -171,12 +180,7 @@ class SimulatedExchange:
         if order.expires_at:
             self._await_row(working)
         self._refresh(index)
-        return [self._answer(OrderAccepted, order, active_at)]
-
-    def _answer(self, kind: type[Arrival], order: OrderRequested, at: int, **fields: Any) -> Event:  # noqa: ANN401
-        """Build the venue's answer to an arriving order."""
-        draft = kind(id="", key=order.instrument, occurred_at=at, observed_at=at, order=order.id, **fields)
-        return self._signed(draft, order, 0, at + self._latency_ns)
+        return [self._replies.first(OrderAccepted, order, active_at)]
 
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Send a cancel to the venue. `on_time` or the next row confirms it, unless the order fills first."""
@@ -216,7 +220,7 @@ class SimulatedExchange:
 
     def quiet_until(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`. Changes no state."""
-        if not self._state.orders:
+        if not self.working:
             return hi
         return first_touch(
             frame.kind,
@@ -247,16 +251,17 @@ class SimulatedExchange:
         """Process one row and return the fills and cancels that it causes."""
         self.absorb(frame, row, row + 1)
         index = frame.instrument.item(row)
-        working = self._working[index]
-        if not working:
+        working, on_margin = self._working[index], bool(self._clearing.contracts)
+        if not working and index not in self._clearing.watched:
             return []
         self._read()
         moment = moment_of(frame, row)
         if moment.kind < TRADE and moment.kind < self._state.seen.source.item(index):
+            self._review()
             return []  # bars fill nothing if the instrument has trades or quotes
         met = [order for order in working if meets(order, moment)]
         ended = [order for order in working if order.awaits_row and order.ends_at <= moment.occurred_at]
-        if not met and not ended:
+        if not met and not ended and not on_margin:
             return []
         if len(met) > 1:
             met.sort(key=lambda o: turn(o, moment))
@@ -265,25 +270,30 @@ class SimulatedExchange:
         for order in met:
             if not order.is_dormant and order.active_at <= moment.last_at and order.request.id in self._state.orders:
                 self._match(order, moment, events)
+        if on_margin:
+            events += self._clearing.liquidate(index, moment)
+            self._review()
         events += [self._expire(order, moment.observed_at) for order in ended if order.request.id in self._state.orders]
         self._refresh(index)
         return events
 
     def _match(self, order: Working, moment: Moment, events: list[Event]) -> None:
         """Match an order against a row, and append the resulting events to `events`."""
+        if self._clearing.contracts:
+            events += self._clearing.liquidate(order.index, moment, before=order)
         hit = match(order, moment)
         if order.request.post_only and would_take(order, moment, hit):
             at = order.active_at
             self._remove(order)
-            draft = self._answer(OrderRejected, order.request, at, reason=WOULD_TAKE)
-            events.append(self._next_event(draft, order, moment.observed_at))
+            draft = self._replies.first(OrderRejected, order.request, at, reason=WOULD_TAKE)
+            events.append(self._replies.next(draft, order, moment.observed_at))
             return
         order.met = True
         if hit is None:
             return
         entry = self._state.orders.get(order.request.protects)
         if entry is not None and moment.last_at < entry.ends_at:
-            events.append(self._end(entry, *self._times(hit, moment), STOPPED))
+            events.append(self._end(entry, *self._replies.times(hit, moment), STOPPED))
         if order.request.order_type != "limit":
             if not order.triggered:
                 order.triggered = True
@@ -307,7 +317,7 @@ class SimulatedExchange:
     def _trade(self, order: Working, hit: Hit, moment: Moment, events: list[Event]) -> None:
         """Fill as much of an order as the row, the position and the order's own limits allow."""
         request, instrument, costs = order.request, self._instruments[order.index], self._costs[order.index]
-        at, observed_at = self._times(hit, moment)
+        at, observed_at = self._replies.times(hit, moment)
         price = costs.price(request, hit, instrument.tick_size)
         allowed, reason = self._holdings.allowed(order, price, price_across(hit, moment, request.side))
         if not allowed:
@@ -333,27 +343,35 @@ class SimulatedExchange:
             leaves_quantity=order.open,
             liquidity=hit.liquidity,
         )
-        events.append(self._next_event(fill, order, observed_at))
+        events.append(fill := self._replies.next(fill, order, observed_at))
+        self._clearing.record(order.index, fill)
         if not order.open:
             self._remove(order)
         elif quantity == allowed:
             events.append(self._end(order, at, observed_at, reason))
 
-    def _times(self, hit: Hit, moment: Moment) -> tuple[int, int]:
-        """Return when a hit occurs at the venue, and when it is observed."""
-        at = moment.starts_at if hit.at_start else moment.occurred_at
-        return at, max(at + self._latency_ns, moment.observed_at)
+    # Funding, cancels and expiries
 
-    # Cancels and expiries
+    def on_funding(self, rate: FundingSettled) -> list[Event]:
+        """Return the payment that a funding rate causes, if any."""
+        self._read()
+        events = self._clearing.fund(self._index.get(rate.key), rate)
+        self._review()
+        return events
 
     def on_time(self, now: int) -> list[Event]:
-        """Return the cancels and expiries that are known by `now`, in order of time."""
+        """Return the cancels and expiries that are known by `now`, in order of time, and then the settlements."""
         orders = self._state.orders.values()
         ended = [o for o in orders if o.ends_at + self._latency_ns <= now and not o.awaits_row]
         events: list[Event] = []
         for order in sorted(ended, key=lambda o: o.ends_at):
             events.append(self._expire(order))
             self._refresh(order.index)
+        if self._clearing.watched:
+            self._read()
+            for index, fill in self._clearing.settle(now).items():
+                events += [fill, *(self._end(each, fill.occurred_at, now, None) for each in self._working[index][:])]
+            self._review()
         return events
 
     def _expire(self, order: Working, known_at: int = 0) -> Event:
@@ -364,27 +382,8 @@ class SimulatedExchange:
     def _end(self, order: Working, at: int, observed_at: int, reason: str | None) -> Event:
         """End an order: canceled if there is a reason, expired otherwise."""
         self._remove(order)
-        key, sent = order.request.instrument, order.request.id
-        draft: Event
-        if reason is None:
-            draft = OrderExpired(id="", key=key, occurred_at=at, observed_at=observed_at, order=sent)
-        else:
-            draft = OrderCanceled(id="", key=key, occurred_at=at, observed_at=observed_at, order=sent, reason=reason)
-        return self._next_event(draft, order, observed_at)
+        return self._replies.last(order, at, observed_at, reason)
 
     def _remove(self, order: Working) -> None:
         del self._state.orders[order.request.id]
         self._working[order.index].remove(order)
-
-    def _next_event(self, draft: Event, order: Working, observed_at: int) -> Event:
-        """Complete the next event of a working order. It is observed no earlier than the previous one."""
-        number = order.answers
-        order.answers = number + 1
-        order.told_at = max(order.told_at, observed_at)
-        return self._signed(draft, order.request, number, order.told_at)
-
-    def _signed(self, draft: Event, order: OrderRequested, number: int, observed_at: int) -> Event:
-        """Complete the `number`-th event of an order with its id, book and cause."""
-        return replace(
-            draft, id=derived_id(order.id, "exchange", number), observed_at=observed_at, book=self._book, cause=order.id
-        )

@@ -16,7 +16,7 @@ from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
-from quorum.schemas.events.execution import OrderAnswer, OrderRequested
+from quorum.schemas.events.execution import OrderAnswer, OrderRequested, forced_by
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
 
 Answer = VerdictGiven | VerdictFailed
@@ -134,7 +134,7 @@ class Reasons:
         """Return the reason for an order, in the words of its proposal."""
         order = self.orders.get(order_id)
         if order is None:
-            return "the order is not in the log"
+            return forced_by(order_id) or "the order is not in the log"
         proposal = self.chain(order)[1]
         reason = proposal.reason if proposal else "the proposal is not in the log"
         if order.trigger_price is not None:

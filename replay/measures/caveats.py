@@ -32,6 +32,7 @@ def of_trading(
     elif stop is not None and at is not None:
         idle = f" It was idle for the last {_span(end - at)} of {_span(end - start)}." if at < end else ""
         yield f"The book stopped trading at {stop.at[:16].replace('T', ' ')} UTC: {stop.why}.{idle}"
+    yield from watch.derivatives.caveats(book, end)
     if not isinstance(book.strategy.rule, str):
         yield from _of_own_rule(book, watch, start, end)
     yield from _of_execution(book)
@@ -114,8 +115,8 @@ def final_debt(equity: float, currency: str) -> Iterator[str]:
         yield f"The account owes {-equity:,.2f} {currency}: its equity ended below zero; {NO_MARGIN_CALL}."
 
 
-def debt_caveats(marks: Marks, currency: str) -> Iterator[str]:
-    """Yield what the account owes at the end, or owed during the run."""
+def debt_caveats(marks: Marks, currency: str, *, has_margin: bool = False) -> Iterator[str]:
+    """Yield what the account owes at the end, or owed during the run. Contracts on margin are no loan."""
     lowest, least = int(marks.equity.argmin()), int(marks.cash.argmin())
     owed, lent = -float(marks.equity[lowest]), -float(marks.cash[least])
     if marks.equity[-1] < 0:
@@ -123,7 +124,7 @@ def debt_caveats(marks: Marks, currency: str) -> Iterator[str]:
     elif owed > 0:
         at = formats.moment(int(marks.times[lowest]))
         yield f"The account owed {owed:,.2f} {currency} at {at} UTC: its equity was below zero; {NO_MARGIN_CALL}."
-    elif lent > CREDIT_SHARE * marks.equity[0]:
+    elif not has_margin and lent > CREDIT_SHARE * marks.equity[0]:
         at = formats.moment(int(marks.times[least]))
         yield f"The account owed its broker {lent:,.2f} {currency} at {at} UTC, and paid no interest on it."
 

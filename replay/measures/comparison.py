@@ -33,3 +33,10 @@ def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
             reasons = {outcome.unused.get(place, "") for outcome in done}
             why = reasons.pop() if len(reasons) == 1 else ""
             yield f"{place} changed nothing: {why or 'all its values gave the same figures'}."
+
+
+def sweep_caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
+    """Yield what to know before quoting a sweep."""
+    yield from without_effect(outcomes)
+    for name in sorted({name for outcome in outcomes for name in outcome.unfunded}):
+        yield f"{name} was held at funding times without a rate, and paid nothing then; see `quorum backfill funding`."

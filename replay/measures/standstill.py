@@ -16,6 +16,7 @@ from quorum.agents.own_rule import NOT_AMENDED
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.replay.exchange.holdings import PASSED
 from quorum.replay.log import JOURNAL
+from quorum.replay.measures.derivatives import DerivativesWatch
 from quorum.replay.measures.trades import iso
 from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -71,6 +72,7 @@ class TradingWatch:
         self._open: set[str] = set()
         self._halts: dict[str, _Halt] = {}
         """Halts that forbid new risk until an operator lifts them."""
+        self.derivatives = DerivativesWatch()
         self._handlers: dict[type[Event], Callable[[Any], None]] = {
             PositionChanged: self._on_position_changed,
             TradeApproved: self._on_trade_approved,
@@ -109,6 +111,7 @@ class TradingWatch:
             handler(event)
 
     def _on_position_changed(self, event: PositionChanged) -> None:
+        self.derivatives.apply(event)
         if event.reason == "funding":
             return
         at = event.observed_at
@@ -152,7 +155,9 @@ class TradingWatch:
                 f"the {rule} breaker tripped at {event.value:.2f}{unit} (limit {limit}),"
                 " and only an operator can reset it"
             )
-            if event.rule == "invariant":
+            if any(each.id == event.cause for each in self.derivatives.forced):
+                why = "the venue closed a position by force, and only an operator can resume the book"
+            elif event.rule == "invariant":
                 why = (
                     "a position broke an invariant (alerts.jsonl says which), and only an operator can resume the book"
                 )

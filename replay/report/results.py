@@ -25,6 +25,7 @@ from quorum.replay.measures.decisions import (
     read_rulings,
     read_signals,
 )
+from quorum.replay.measures.derivatives import Derivatives
 from quorum.replay.measures.marks import Marks, Priced, curve_of, marks_of, marks_until
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.replay.measures.standstill import Stop, TradingWatch
@@ -69,6 +70,8 @@ class Ended(msgspec.Struct, kw_only=True):
     """What to know before quoting a figure: why trading stopped or never began, what the account owes."""
     stopped: Stop | None = None
     """Null if the book could trade to the end, or never traded."""
+    derivatives: Derivatives | msgspec.UnsetType = msgspec.UNSET
+    """Left out if the book trades only spot."""
 
 
 class Unlogged(Ended, kw_only=True):
@@ -158,12 +161,13 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
         start_equity=float(marks.equity[0]),
         end_equity=float(marks.equity[-1]),
         caveats=(
-            *debt_caveats(marks, book.currency),
+            *debt_caveats(marks, book.currency, has_margin=book.has_derivatives),
             *of_trading(book, watch, orders, questions, (start, end)),
             *cold_start(book, start, facts),
             *of_lake(facts),
         ),
         stopped=watch.stop(start, end),
+        derivatives=watch.derivatives.totals(book),
         open_trades=len(ledger.open()),
         metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
         buy_and_hold=measure(CURVE_METRICS, held_curve),

@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from quorum.replay.measures.comparison import HOW_RANKED, ranked, without_effect
+from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 from quorum.replay.measures.metrics import CURVE_METRICS
 from quorum.replay.report.page import write_page
 from quorum.replay.sweep import Outcome, Scalar
@@ -61,7 +61,7 @@ def write_sweep_page(book: Book, outcomes: Sequence[Outcome], path: Path) -> Non
         "rows": done[:MAX_ROWS],
         "largest": max((abs(_return(outcome)) for outcome in done[:MAX_ROWS]), default=0) or 1,
         "stopped": sum(not outcome.traded_to_the_end for outcome in done),
-        "without_effect": list(without_effect(outcomes)),
+        "sweep_caveats": list(sweep_caveats(outcomes)),
         "how_ranked": HOW_RANKED,
         "mark": STOPPED,
     }

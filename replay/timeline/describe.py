@@ -20,6 +20,7 @@ from quorum.schemas.events import (
     texts,
     verdicts,
 )
+from quorum.schemas.events.market import FundingSettled
 
 MAX_CHARS = 400
 _BREAKER_UNITS = {"drawdown": " %", "daily_loss": " %", "flash_move": " %", "losing_streak": "", "model_outage": ""}
@@ -151,6 +152,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.OrderFilled: lambda e: (
         f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {price(e.fee)}"
     ),
+    FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
     execution.FundingPaid: lambda e: (
         f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))} of funding on {e.key}"
     ),

@@ -11,12 +11,22 @@ from msgspec.structs import replace
 
 from quorum.agents.consensus import electorate
 from quorum.agents.rules.limits import fall_pct
-from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract
+from quorum.agents.rules.margin import Holding, liquidation_price
+from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract, to_cent
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.replay.timeline.market import Market
-from quorum.replay.timeline.state import BookState, InstrumentState, OpenQuestion, QuestionEnd, Status, WorkingOrder
+from quorum.replay.timeline.state import (
+    BookState,
+    InstrumentState,
+    Margin,
+    OpenQuestion,
+    QuestionEnd,
+    Status,
+    WorkingOrder,
+)
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations, verdicts
 from quorum.schemas.events.predictions import PredictionExpired
 
@@ -158,7 +168,28 @@ class Projection:
             signal=signal,
             wanted=self._wanted.get(name),
             refusal=self._refusals.get(name),
+            margin=self._margin(name, seq) if held and self.book.has_derivatives else None,
         )
+
+    def _margin(self, name: str, seq: int) -> Margin | None:
+        holdings = {each.id: self._holding(each, seq) for each in self.book.instruments if each.id in self._positions}
+        held, rules = holdings[name], holdings[name].instrument
+        if rules.kind == "spot":
+            return None
+        return Margin(
+            kind=rules.kind,
+            mode=rules.margin_mode,
+            leverage=rules.leverage,
+            initial=to_cent(held.margin),
+            maintenance=to_cent(held.maintenance),
+            liquidation_price=liquidation_price(held, self._cash, list(holdings.values())),
+            expires_at=rules.expires_at or None,
+        )
+
+    def _holding(self, instrument: Instrument, seq: int) -> Holding:
+        held, price = self._positions[instrument.id], self._market.price(instrument.id, seq)
+        cost = multiply(self._units(instrument.id), held.average_price)
+        return Holding(instrument, held.quantity, cost, exact(price) if price else held.average_price)
 
     def _level(self, order: execution.OrderRequested) -> Decimal | None:
         entry, price = self._entry_prices.get(order.instrument, ("", None))

@@ -46,6 +46,19 @@ class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
     waiting_for: tuple[str, ...]
 
 
+class Margin(msgspec.Struct, frozen=True, kw_only=True):
+    """The margin of a position in a perpetual or a future, by the book's settings. A real venue's may differ."""
+
+    kind: str
+    mode: str
+    leverage: int
+    initial: Decimal
+    maintenance: Decimal
+    liquidation_price: Decimal | None
+    """Null if no price would liquidate the position."""
+    expires_at: int | None
+
+
 class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
     """What a book holds of one instrument, and what it thinks of it."""
 
@@ -66,6 +79,8 @@ class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
     """Last answer of the book's own rule."""
     refusal: TradeRejected | None
     """Last rejection since an entry was approved."""
+    margin: Margin | None = None
+    """Null if flat, and on spot."""
 
 
 class BookState(msgspec.Struct, frozen=True, kw_only=True):

@@ -48,7 +48,7 @@ def why_not(timeline: Timeline, seq: int) -> WhyNot:
     state, book = timeline.state_at(seq), timeline.book_at(seq)
     found = {}
     for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
-        obstacles = [*_halts(state, instrument), *_data(timeline, state, held)]
+        obstacles = [*_halts(book, state, instrument), *_data(timeline, state, held)]
         if busy := [each for k in listings for each in _busy(timeline, state, state.instruments[k])]:
             obstacles += busy
         elif (lead := book.instruments[listings[0]].id) != instrument.id:
@@ -64,7 +64,7 @@ def _shown_by(stage: Stage, event: Event, then: str = "", setting: str = "") -> 
     return Obstacle(stage, sentence.rstrip(), event.id, setting)
 
 
-def _halts(state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
+def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
     if state.status == "retired":
         yield Obstacle("halt", "The book is retired.")
     if state.failure:
@@ -73,6 +73,10 @@ def _halts(state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
         yield _shown_by("halt", state.halt, "Nothing opens until the book is resumed.")
     if instrument.closing:
         yield Obstacle("halt", "The instrument is leaving the book.", setting="instruments.closing")
+    if instrument.expiry and not book.is_current(instrument, state.at):
+        yield Obstacle(
+            "halt", "The contract is about to expire, or its turn has not come.", setting="instruments.expiry"
+        )
     for breaker in state.breakers:
         if breaker.key in (state.book, instrument.id):
             yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, "breakers")

@@ -343,6 +343,18 @@ class Book(Section, frozen=True, kw_only=True):
     """Real accounts by venue, the part after `@` in an instrument's id. If empty, the book trades on paper."""
 
     @property
+    def has_derivatives(self) -> bool:
+        """Whether the book trades a perpetual or a future."""
+        return any(instrument.kind != "spot" for instrument in self.instruments)
+
+    def is_current(self, future: Instrument, now: int) -> bool:
+        """Return whether a future may be entered at `now`: after those that roll into it, and before it is closed."""
+        return (
+            all(each.closes_at <= now for each in self.instruments if each.roll_to == future.id)
+            and now < future.closes_at
+        )
+
+    @property
     def asked(self) -> tuple[str, ...]:
         """Names of the models to ask, the screen first."""
         first = (self.analysts.screen,) if self.analysts.screen else ()

@@ -54,6 +54,8 @@ def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         own, first = book.instruments[i], book.instruments[listings[0]]
         if (own.multiplier, own.kind) != (first.multiplier, first.kind):
             yield f"instruments[{i}]", f"must have the kind and the multiplier of {first.id} to be routed with it"
+        if own.expiry and own is not first:
+            yield f"instruments[{i}]", "a future cannot be routed, because it is closed and rolled at one venue"
 
 
 def _command_contradictions(book: Book) -> Iterator[tuple[str, str]]:

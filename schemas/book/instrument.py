@@ -51,7 +51,7 @@ class Instrument(Section, frozen=True, kw_only=True):
         months = (31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
         if not (1 <= month <= len(months) and 1 <= day <= months[month - 1]):
             return 0
-        days = (year - 1970) * 365 + (year - 1969) // 4 + sum(months[: month - 1], 0) + day - 1
+        days = sum(months[: month - 1], start=(year - 1970) * 365 + (year - 1969) // 4) + day - 1
         return (((days * 24 + hour) * 60 + minute) * 60 + second) * NS_PER_S
 
     @property

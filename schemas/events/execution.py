@@ -27,6 +27,8 @@ from quorum.schemas.fields import (
 Side = Literal["buy", "sell"]
 OrderType = Literal["market", "limit", "stop", "take_profit"]
 OrderRole = Literal["entry", "exit", "stop", "target"]
+LIQUIDATION, SETTLEMENT = "external/liquidation", "external/settlement"
+"""How the `order` of a fill begins if the venue closed the position itself."""
 _TAKER: Literal["taker"] = "taker"
 
 
@@ -154,3 +156,8 @@ def ends_order(answer: OrderAnswer) -> bool:
     if isinstance(answer, OrderFilled):
         return not answer.leaves_quantity
     return not isinstance(answer, OrderAccepted)
+
+
+def forced_by(order: str) -> str:
+    """Return `liquidation` or `settlement` if that is what a fill's `order` names, else an empty string."""
+    return order.split("/")[1] if order.startswith((LIQUIDATION, SETTLEMENT)) else ""

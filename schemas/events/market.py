@@ -1,4 +1,4 @@
-"""Market data: trades, best bid and ask, closed bars. Prices and sizes are float64, in quote and base units."""
+"""Market data: trades, quotes, closed bars, funding rates. Prices and sizes are float64, in quote and base units."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 
 from quorum.schemas.base import Event
-from quorum.schemas.fields import PositiveInt, Price, Size, SizeOrZero
+from quorum.schemas.fields import FundingRate, PositiveInt, Price, Size, SizeOrZero
 
 
 class TradeTicked(Event, frozen=True, kw_only=True):
@@ -44,6 +44,13 @@ class BarClosed(Event, frozen=True, kw_only=True):
     """Volume traded, in base units."""
     interval_ns: PositiveInt
     """Length of the bar; a whole number of seconds."""
+
+
+class FundingSettled(Event, frozen=True, kw_only=True):
+    """A perpetual charged funding at `occurred_at`. The simulated exchange answers with `FundingPaid`."""
+
+    rate: FundingRate
+    """Share of the notional that longs paid to shorts for this period: 0.0001 is 0.01 %. Negative if shorts paid."""
 
 
 MARKET_EVENTS: tuple[type[Event], ...] = (BarClosed, TradeTicked, QuoteTicked)

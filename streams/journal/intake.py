@@ -32,7 +32,7 @@ STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
 TIMELESS = frozenset({"fills"})
 """Topics whose events never become stale: a trade counts, however late its report arrives."""
-MARKET = frozenset({"ticks", "bars"})
+MARKET = frozenset({"ticks", "bars", "funding"})
 PUBLIC = MARKET | {"tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
 _NO_BOOKS: Sequence[str] = ()

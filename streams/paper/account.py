@@ -30,13 +30,14 @@ from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.control import BookChangeRequested
-from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderRequested, ends_order
+from quorum.schemas.events.execution import CancelRequested, FundingPaid, OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.streams.desk.progress import part_key, processed
 
 Order = OrderRequested | CancelRequested
+Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
 """Maximum number of entries kept while the desk is behind. Later ones are read again once it catches up."""
 COMPRESSION = 1
@@ -96,7 +97,7 @@ class PaperBook:
         self._desk_seq = self._desk_orders = 0
         self._entries = deque[tuple[int, Event]]()
         self._orders: dict[str, tuple[int, Order]] = {}
-        self._pending_answers: list[tuple[int, int, OrderAnswer]] = []
+        self._pending_answers: list[tuple[int, int, Answer]] = []
         self._answer_count = 0
         self._rows_ahead = 0
         self._produced: set[str] = set()
@@ -230,6 +231,8 @@ class PaperBook:
                 self._process_rows(rows)
                 rows = []
                 self._emit_due(entry.observed_at)
+                if type(entry) is FundingSettled:
+                    self._queue_answers(self.exchange.on_funding(entry))
             self.seq, self.now = entry.seq, entry.observed_at
             if entry.seq in orders:
                 self._process_rows(rows)
@@ -281,21 +284,21 @@ class PaperBook:
 
     def _queue_answers(self, answers: Iterable[Event]) -> None:
         """Hold answers back until their time, except those already produced."""
-        for answer in cast("Iterable[OrderAnswer]", answers):
+        for answer in cast("Iterable[Answer]", answers):
             if self._is_new(answer):
                 self._answer_count += 1
                 heappush(self._pending_answers, (answer.observed_at, self._answer_count, answer))
 
-    def _is_new(self, answer: OrderAnswer) -> bool:
+    def _is_new(self, answer: Answer) -> bool:
         """Return whether an answer still has to be produced.
 
         An order that has ended is never answered again, even if it would trade differently now: a lost order that is
         sent again does not carry its original delay.
         """
         if answer.id not in self._produced:
-            return answer.order not in self._ended
+            return isinstance(answer, FundingPaid) or answer.order not in self._ended
         self._produced.remove(answer.id)
-        if ends_order(answer):
+        if isinstance(answer, OrderAnswer) and ends_order(answer):
             self._ended.discard(answer.order)
         return False
 
@@ -307,10 +310,7 @@ class PaperBook:
         return self._pending_answers[0][0] if self._pending_answers else NEVER
 
     def processed(self, cause: str) -> JournalProcessed:
-        """Return the exchange's progress: its position, when its next event is due, and its number of answers.
-
-        `requests` is the number of orders that are working or on their way.
-        """
+        """Return the exchange's progress: its position, `due`, its number of answers, and `working` as `requests`."""
         return processed(
             derived_id(f"{self.name}/{cause}", "executor", self.seq),
             self.name,
@@ -323,17 +323,17 @@ class PaperBook:
             requests=self.exchange.working,
         )
 
-    def release(self, now: int) -> list[OrderAnswer]:
+    def release(self, now: int) -> list[Answer]:
         """Return the answers observed by `now` in time order, each once."""
-        ready: list[OrderAnswer] = []
+        ready: list[Answer] = []
         while self.due <= now:
             ready.append(heappop(self._pending_answers)[2])
         return ready
 
-    def mark_produced(self, produced: Sequence[OrderAnswer]) -> None:
+    def mark_produced(self, produced: Sequence[Answer]) -> None:
         """Register answers produced after the state was saved, so that they are not produced again."""
         self._produced.update(answer.id for answer in produced)
-        self._ended.update(answer.order for answer in produced if ends_order(answer))
+        self._ended.update(each.order for each in produced if isinstance(each, OrderAnswer) and ends_order(each))
         self._pending_answers = [
             place for place in sorted(self._pending_answers, key=itemgetter(0, 1)) if self._is_new(place[2])
         ]
@@ -385,7 +385,7 @@ class PaperBook:
         self._exchange = exchange
         self.seq, self.now, self.orders = saved.seq, saved.observed_at, state.orders
         self._desk_seq, self._desk_orders = state.told_seq, state.told_orders
-        held = cast("Iterable[OrderAnswer]", map(decode_own, state.held))
+        held = cast("Iterable[Answer]", map(decode_own, state.held))
         self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
         self._answer_count = len(state.held)
         self._produced, self._ended = set(state.produced), set(state.ended)

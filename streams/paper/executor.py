@@ -22,7 +22,6 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.execution import OrderAnswer
 from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
@@ -35,7 +34,7 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
 from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, FILLS, JOURNAL, ORDERS, PROGRESS, headers_of, key_of
 from quorum.streams.monitoring import metrics
-from quorum.streams.paper.account import Offsets, Order, PaperBook, snapshot_key
+from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
 
 SNAPSHOT_EVERY_S = 30.0
 MAX_POLL_RECORDS = 500
@@ -115,11 +114,11 @@ class PaperExecutor:
         bounds = {topic: found for (topic, _), found in bounds_of(self._kafka, places).items()}
         since = {name: _resume_offset(FILLS, book.offsets.fills, bounds) for name, book in self._books.items()}
         self._fills_end = start = min(since.values(), default=0)
-        produced: dict[str, list[OrderAnswer]] = {name: [] for name in self._books}
+        produced: dict[str, list[Answer]] = {name: [] for name in self._books}
         for message in read_back(self._kafka, FILLS, self._partition, start):
             self._fills_end = cast("int", message.offset()) + 1
             answer = read_own(message.value(), Event)
-            if isinstance(answer, OrderAnswer) and answer.book in produced and self._fills_end > since[answer.book]:
+            if isinstance(answer, Answer) and answer.book in produced and self._fills_end > since[answer.book]:
                 produced[answer.book].append(answer)
         for name, book in self._books.items():
             book.mark_produced(produced[name])

@@ -33,8 +33,8 @@ def test_a_fee_in_the_coin_leaves_the_venues_balances_and_the_exit_sells_what_is
     scene.send(filled(entry, 100, fee="0.215"))
     [after] = scene.send(adjusted(1, "-0.00215", 100, entry.id))
     assert isinstance(after, PositionChanged)
-    assert (after.quantity, after.cash, after.total_fees) == (Decimal("1.99785"), 99_800, Decimal("0.215"))
-    assert (after.average_price, after.total_realised_pnl) == (100, 0)
+    assert (after.quantity, after.cash, after.total_fees) == (Decimal("1.99785"), Decimal(99_800), Decimal("0.215"))
+    assert (after.average_price, after.total_realised_pnl) == (Decimal(100), Decimal(0))
     assert orders_in(scene.send(proposal(2, "flat", 100.0)))["exit"].quantity == after.quantity
 
 

@@ -28,7 +28,7 @@ from quorum.schemas.events.control import (
     TradeWithdrawn,
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
-from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
@@ -52,6 +52,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (QuoteTicked, {"bid": 9.0, "ask": 9.5, "bid_size": 1.0, "ask_size": 1.0}),
     (BarClosed, BAR),
     (TweetPosted, {"key": "BTC", "author": "a", "text": "up"}),
+    (FundingSettled, {"rate": 0.0001}),
     (NewsPublished, {"key": "ETH", "source": "s", "title": "down"}),
     (VerdictGiven, ASKED | {"action": "BUY", "confidence": 0.9}),
     (VerdictFailed, ASKED | {"reason": "timeout"}),
@@ -82,7 +83,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (RulesChanged, ORDER | {"changes": {"no_such_limit": 1.0}}),
 )
 """One event of each input type. None matches a request or order of the book, which must tolerate that."""
-WITHOUT_BOOK = ("ticks", "bars", "tweets", "news")
+WITHOUT_BOOK = ("ticks", "bars", "funding", "tweets", "news")
 
 
 def good(kind: type[Event], fields: dict[str, Any], name: str, *, age_s: float = 0.0) -> Event:

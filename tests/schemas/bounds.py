@@ -54,7 +54,7 @@ NUMBERS = {
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
-        EquityMarked.gross_exposure""",
+        EquityMarked.gross_exposure PositionAdjusted.price""",
     "above zero": """
         BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms
@@ -76,6 +76,7 @@ NUMBERS = {
     "-1 to 1": """
         NewsVetted.sentiment SentimentMeasured.mean_score TextPart.sentiment PricePart.text_sentiment
         PositionWanted.position PositionPredicted.position""",
+    "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi",
     "time": """
         PlacementStarted.send_by
@@ -90,7 +91,7 @@ NUMBERS = {
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow""",
     "money": """
         AccountReconciled.balance
-        OrderFilled.fee Clamp.value
+        OrderFilled.fee Clamp.value FundingPaid.amount PositionAdjusted.quantity
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
         EquityMarked.equity EquityMarked.cash EquityMarked.unrealised_pnl EquityMarked.realised_pnl
@@ -110,6 +111,7 @@ BAD_NUMBERS = {
     "not positive": ("0.5", "1"),
     "0 to 1": ("-0.01", "1.01", "-1", "2"),
     "-1 to 1": ("-1.01", "1.01", "-2", "2"),
+    "funding rate": ("-0.11", "0.11"),
     "0 to 100": ("-0.01", "100.01"),
     "time": ("0", "-1", "1700000000", "1700000000000", "1700000000000000", "4102444800000000000"),
     "time or zero": ("-1", "1", "1700000000", "1700000000000", "1700000000000000", "4102444800000000000"),
@@ -129,6 +131,7 @@ GOOD_NUMBERS = {
     "not positive": ("0", "-1"),
     "0 to 1": ("0", "0.5", "1"),
     "-1 to 1": ("-1", "0", "1"),
+    "funding rate": ("-0.1", "0", "0.1"),
     "0 to 100": ("0", "100"),
     "time": ("1700000000000000000", "31536000000000001", "4102444799999999999"),
     "time or zero": ("0", "1700000000000000000"),
@@ -141,7 +144,7 @@ MULTILINE = {
         ProcessingFailed.error
         InstructionPart.text TextPart.text""",
     2_000: """
-        PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
+        ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
@@ -161,7 +164,7 @@ MAY_BE_EMPTY = """
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256
     VerdictFailed.repeats ModelCallEnded.detail ModelCallEnded.reply ModelCallEnded.reply_sha256
     PositionPredicted.features PredictionFailed.error
-    ModelCallEnded.model_version
+    ModelCallEnded.model_version PositionAdjusted.order ExecutorReported.problem
     VerdictGiven.reasoning VerdictGiven.risk_note VerdictGiven.prompt_sha256 VerdictGiven.reply_sha256
     VerdictFailed.detail VerdictFailed.prompt_sha256 OrderAccepted.venue_order OrderRejected.reason
     OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason TradeDeclined.reason

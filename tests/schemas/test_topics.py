@@ -71,6 +71,7 @@ def test_only_topics_with_events_from_outside_are_inputs() -> None:
     assert [topic.name for topic in TOPICS if topic.is_input] == [
         "ticks",
         "bars",
+        "funding",
         "tweets",
         "news",
         "verdicts",

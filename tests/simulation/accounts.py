@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 
 ZERO = Decimal(0)
@@ -49,8 +49,17 @@ class Accounts:
     def fill(self, instrument: str, fill: OrderFilled) -> Decimal:
         """Apply a fill and return its realised PnL before the fee."""
         signed = fill.quantity if fill.side == "buy" else -fill.quantity
+        return self.trade(instrument, signed, fill.price, fill.fee)
+
+    def fund(self, paid: FundingPaid) -> None:
+        """Apply a payment of funding."""
+        self.cash -= paid.amount
+        self.realised -= paid.amount
+
+    def trade(self, instrument: str, signed: Decimal, price: Decimal, fee: Decimal = ZERO) -> Decimal:
+        """Apply a fill or an adjustment and return its realised PnL before the fee."""
         held, cost = self.quantity[instrument], self.cost[instrument]
-        worth = signed * fill.price * self.units[instrument]
+        worth = signed * price * self.units[instrument]
         realised = ZERO
         if held * signed < 0:
             closed = min(abs(signed), abs(held))
@@ -61,9 +70,9 @@ class Accounts:
             cost += worth
         self.quantity[instrument] = held + signed
         self.cost[instrument] = cost if held + signed else ZERO
-        self.cash -= worth + fill.fee
+        self.cash -= worth + fee
         self.realised += realised
-        self.fees += fill.fee
+        self.fees += fee
         return realised
 
     def worth(self, instrument: str) -> Decimal:

@@ -32,11 +32,13 @@ from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPul
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved
 from quorum.schemas.events.execution import (
     CancelRequested,
+    FundingPaid,
     OrderCanceled,
     OrderExpired,
     OrderFilled,
     OrderRejected,
     OrderRequested,
+    PositionAdjusted,
 )
 from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation, price_of
 from tests.simulation.entries import Entries
@@ -113,6 +115,8 @@ class Checker:
             OrderRequested: self._on_order,
             CancelRequested: self._on_cancel,
             OrderFilled: self._on_filled,
+            FundingPaid: self._on_funding,
+            PositionAdjusted: self._on_adjusted,
             OrderRejected: self._on_end,
             OrderCanceled: self._on_end,
             OrderExpired: self._on_end,
@@ -325,6 +329,13 @@ class Checker:
                 self._report("opened after its stop", fill, name, "opened though the entry's own stop had traded")
 
     # Accounts
+
+    def _on_funding(self, paid: FundingPaid) -> None:
+        self.accounts.fund(paid)
+        self._realised = -paid.amount
+
+    def _on_adjusted(self, event: PositionAdjusted) -> None:
+        self._realised = self.accounts.trade(event.key, event.quantity, event.price)
 
     def _on_position(self, change: PositionChanged) -> None:
         accounts, name = self.accounts, change.instrument

@@ -29,6 +29,10 @@ function position(held, orders) {
       "Last price": format.price(held.price),
       "Entry price": isOpen && format.price(held.average_price),
       "Unrealized PnL": isOpen && gain(held.unrealised_pnl),
+      ...(held.margin && {
+        "Margin": `${format.price(held.margin.initial)} (${held.margin.leverage}× ${held.margin.mode})`,
+        "Est. liquidation": held.margin.liquidation_price ? format.price(held.margin.liquidation_price) : "none",
+      }),
     }),
     orders.length > 0 && table(`Working orders in ${held.instrument}`, orders, {
       Order: ({ order, is_accepted, is_canceling }) => [

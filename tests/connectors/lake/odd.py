@@ -13,9 +13,10 @@ from quorum.connectors.lake.records import KafkaRecord
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookPaused, ClockTicked
-from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.wire import headers_of, key_of
+from tests.schemas.strategies import events
 
 __all__ = ["START_NS", "kafka_record", "records"]
 
@@ -93,7 +94,7 @@ def _commands(draw: st.DrawFn) -> Event:
 
 
 _EVENTS = {"ticks": st.one_of(_trades(), _quotes()), "bars": _bars(), "control": _commands()}
-_EVENTS |= {"tweets": _texts(), "news": _texts()}
+_EVENTS |= {"tweets": _texts(), "news": _texts(), "funding": events(FundingSettled)}
 
 
 def _strange(value: bytes) -> list[bytes]:

@@ -27,7 +27,7 @@ from quorum.schemas.wire import key_of
 from tests.connectors.lake.lakes import kafka_record, packed_headers, tick
 from tests.connectors.lake.odd import START_NS, records
 
-TOPICS = ("ticks", "bars", "tweets", "news", "control", "journal")
+TOPICS = ("ticks", "bars", "funding", "tweets", "news", "control", "journal")
 fresh = settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], max_examples=40)
 
 
@@ -51,7 +51,7 @@ def test_records_survive_a_round_trip_through_the_lake(topic: str, tmp_path: Pat
     come_back()
 
 
-@pytest.mark.parametrize("topic", ["ticks", "bars", "tweets", "news", "control"])
+@pytest.mark.parametrize("topic", ["ticks", "bars", "funding", "tweets", "news", "control"])
 def test_a_replay_reads_every_valid_event_and_nothing_else(topic: str, tmp_path: Path) -> None:
     @fresh
     @given(records(topic))

@@ -1,0 +1,83 @@
+"""Margin and liquidation prices of linear perpetuals and futures, for risk, the simulated exchange and the views.
+
+A book's `cash` pays the full notional of every position, as on spot. A margin account's balance is therefore cash plus
+the cost of its contracts. Spot positions are paid in full and are no collateral.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import NamedTuple
+
+from quorum.agents.rules.money import ONE, ZERO, add, divide, exact, magnitude, multiply, percent_of, subtract
+from quorum.agents.rules.sizing import level_on_tick
+from quorum.schemas.book.instrument import Instrument
+
+
+class Holding(NamedTuple):
+    """A position at its last price. Quantity and cost are negative if it is short."""
+
+    instrument: Instrument
+    quantity: Decimal
+    cost: Decimal
+    price: Decimal
+
+    @property
+    def is_cross(self) -> bool:
+        """Whether the whole account backs the position."""
+        return self.instrument.kind != "spot" and self.instrument.margin_mode == "cross"
+
+    @property
+    def value(self) -> Decimal:
+        """Signed notional."""
+        return multiply(multiply(self.quantity, self.instrument.multiplier), self.price)
+
+    @property
+    def margin(self) -> Decimal:
+        """Initial margin: at the last price for a cross position, else what was set aside at the entry."""
+        return divide(magnitude(self.value if self.is_cross else self.cost), self.instrument.leverage)
+
+    @property
+    def maintenance(self) -> Decimal:
+        """Maintenance margin."""
+        return percent_of(magnitude(self.value), exact(self.instrument.maintenance_margin_pct))
+
+
+def available(cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
+    """Return the margin that is free for a new position. Only the unrealized PnL of cross positions counts."""
+    for held in holdings:
+        cash = add(cash, subtract(held.value if held.is_cross else held.cost, held.margin))
+    return cash
+
+
+def largest_entry(instrument: Instrument, margin: Decimal, fee_bps: float) -> Decimal:
+    """Return the largest notional whose initial margin and fee `margin` covers."""
+    fee = divide(multiply(exact(fee_bps), instrument.leverage), 10_000)
+    return divide(multiply(margin, instrument.leverage), add(ONE, fee))
+
+
+def cushion(held: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
+    """Return by how much the margin behind one of the `holdings` exceeds its maintenance margin."""
+    if not held.is_cross:
+        return subtract(add(held.margin, subtract(held.value, held.cost)), held.maintenance)
+    for each in holdings:
+        cash = add(cash, subtract(each.value, each.maintenance) if each.is_cross else subtract(each.cost, each.margin))
+    return cash
+
+
+def price_after(held: Holding, used: Decimal) -> Decimal:
+    """Return the price at which a position has used up so much of its cushion. It may be negative."""
+    unit = held._replace(price=ONE)
+    return subtract(held.price, divide(used, subtract(unit.value, unit.maintenance)))
+
+
+def liquidation_price(held: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal | None:
+    """Return the price at which one of the `holdings` is liquidated if no other price moves; None if there is none.
+
+    It is rounded to a tick on the side that is reached first.
+    """
+    if held.instrument.kind == "spot":
+        return None
+    price, is_long = price_after(held, cushion(held, cash, holdings)), held.quantity > ZERO
+    return None if is_long and price <= ZERO else level_on_tick(price, held.instrument.tick_size, 1 if is_long else -1)

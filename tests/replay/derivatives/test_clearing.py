@@ -1,0 +1,137 @@
+"""Funding, liquidation and settlement at the simulated exchange, against figures computed by hand."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from random import Random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.rules.margin import Holding, liquidation_price
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejected, Side, forced_by
+from quorum.schemas.events.market import FundingSettled
+from tests.replay.venue import COIN, Command, Row, bar, book_of, frame_of, ns, order, play, quote, send, trade
+
+PERP = Instrument(id=COIN, kind="perpetual", leverage=10, margin_mode="isolated", maintenance_margin_pct=1.0)
+CALM = bar(0, "100 100 100 100")
+
+
+def book_with(**settings: Any) -> Book:
+    return replace(book_of((replace(PERP, **settings),)), cash=Decimal(200))
+
+
+def exits(events: list[Event]) -> list[str]:
+    fills = (each for each in events if isinstance(each, OrderFilled) and each.order != "in")
+    return [f"{forced_by(each.order) or each.order} {each.price} fee {each.fee}" for each in fills]
+
+
+@pytest.mark.parametrize(
+    ("mode", "side", "row", "expected"),
+    [
+        # 10 at 100 have a margin of 100, and 100 + 10 (P - 100) = 0.1 P at 90.909; short: at 108.911
+        ("isolated", "buy", bar(1, "100 100 90.92 95"), ""),
+        ("isolated", "buy", bar(1, "100 100 90.91 95"), "90.91 fee 9.1"),
+        ("isolated", "buy", bar(1, "50 50 50 50"), "90.91 fee 9.1"),
+        ("isolated", "sell", bar(1, "100 108.9 100 100"), ""),
+        ("isolated", "sell", quote(70, 108, 108.91), "108.91 fee 10.9"),
+        # the account has 200, and 200 + 10 (P - 100) = 0.1 P at 80.808
+        ("cross", "buy", trade(70, 80.82), ""),
+        ("cross", "buy", bar(1, "100 100 70 95"), "80.81 fee 8.081"),
+        ("cross", "buy", bar(1, "50 50 50 50"), "50 fee 5"),
+    ],
+)
+def test_a_position_is_liquidated_at_its_maintenance_margin(mode: str, side: Side, row: Row, expected: str) -> None:
+    events = play(book_with(margin_mode=mode), [CALM, row], [(0, order("in", side, "10"))])
+    assert exits(events) == ([f"liquidation {expected}"] if expected else [])
+
+
+@pytest.mark.parametrize(
+    ("out", "prices", "first"),
+    [
+        (order("out", "sell", "10", stop="95", reduce=True), "100 100 80 85", "out"),
+        (order("out", "sell", "10", stop="85", reduce=True), "100 100 80 85", "liquidation"),
+        (order("out", "sell", "10", stop="95", reduce=True), "88 100 80 85", "liquidation"),
+        (order("out", "sell", "10", target="105", reduce=True), "100 110 80 85", "liquidation"),
+        (order("out", "sell", "10", reduce=True), "100 110 80 85", "out"),
+    ],
+)
+def test_an_order_escapes_liquidation_only_if_it_certainly_came_first(out: Command, prices: str, first: str) -> None:
+    events = play(book_with(), [CALM, bar(1, prices)], [(0, order("in", "buy", "10")), (60, out)])
+    assert [line.split()[0] for line in exits(events)] == [first]
+
+
+@pytest.mark.parametrize(("sent_s", "count"), [(60, 1), (70, 0)])
+def test_a_bars_low_liquidates_an_entry_at_its_open_but_not_one_at_its_close(sent_s: int, count: int) -> None:
+    events = play(book_with(), [CALM, bar(1, "100 100 80 100")], [(sent_s, order("in", "buy", "10"))])
+    assert len(exits(events)) == count
+
+
+def test_a_cross_position_counts_other_cross_positions_but_neither_isolated_gains_nor_spot() -> None:
+    cross, ten, cost = replace(PERP, margin_mode="cross"), Decimal(10), Decimal(1000)
+    holdings = [
+        Holding(cross, ten, cost, Decimal(100)),
+        Holding(cross, -ten, -cost, Decimal(110)),  # has lost 100, and needs 11
+        Holding(PERP, ten, cost, Decimal(500)),  # locks 100
+        Holding(Instrument(id="S@x"), ten, cost, Decimal(500)),  # took 1,000
+    ]
+    # Of a deposit of 1,419, that leaves 208, and 208 + 10 (P - 100) = 0.1 P at 80.
+    assert liquidation_price(holdings[0], Decimal(1419 - 2000), holdings) == 80
+    assert liquidation_price(holdings[0], Decimal(5000), holdings) is None
+
+
+def test_funding_is_charged_once_on_the_position_at_its_time() -> None:
+    exchange = SimulatedExchange(book_with(multiplier=Decimal(2)))
+    frame = frame_of([trade(100, 100), trade(300, 105)])
+    send(exchange, order("in", "sell", "3"), ns(0))
+    exchange.on_row(frame, 0)
+    send(exchange, order("out", "buy", "3"), ns(250))
+    exchange.on_row(frame, 1)
+
+    def paid(at_s: float) -> list[Decimal]:
+        exchange.restore(exchange.snapshot())
+        rate = FundingSettled(id=f"{at_s}", key=COIN, occurred_at=ns(at_s), observed_at=ns(400), rate=0.001)
+        return [each.amount for each in exchange.on_funding(rate) if isinstance(each, FundingPaid)]
+
+    assert [paid(at_s) for at_s in (50, 200, 200.005, 350)] == [[], [Decimal("-0.63")], [], []]
+
+
+def test_a_future_that_is_still_held_settles_at_its_last_price() -> None:
+    book = book_with(kind="future", expiry="2023-11-14T22:16:00Z")
+    assert book.instruments[0].expires_at == ns(120)
+    rows = [CALM, bar(1, "100 104 100 103"), bar(2, "200 200 200 200")]
+    events = play(book, rows, [(0, order("in", "buy", "10")), (130, order("late", "buy"))])
+    assert exits(events) == ["settlement 103 fee 0"]
+    assert isinstance(events[-1], OrderRejected)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_skipping_quiet_rows_misses_no_liquidation_of_positions_that_share_their_margin(seed: int) -> None:
+    random, names, prices = Random(seed), (COIN, "B/USD@sim"), [100.0, 100.0]
+    book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
+    rows, broke_at = [trade(1, 100), trade(2, 100)._replace(instrument=1)], []
+    for at in range(3, 300):
+        k = random.randrange(2)
+        prices[k] += random.choice((-0.5, 0.5, 0.5)) * (1 if k else -1)
+        rows.append(trade(at, prices[k])._replace(instrument=k))
+        if 200 + 10 * (prices[0] - prices[1]) <= 0.1 * sum(prices) + 0.099:  # less than a tick is left
+            broke_at.append(ns(at))
+    frame, results = frame_of(rows, names), []
+    for skips in (False, True):
+        exchange, events, looked = SimulatedExchange(book), [], 0
+        send(exchange, order("a", "buy", "10"), ns(0))
+        send(exchange, replace(order("b", "sell", "10"), instrument=names[1]), ns(0))
+        for row in range(len(rows)):
+            if skips and exchange.quiet_until(frame, row, row + 1) > row:
+                exchange.absorb(frame, row, row + 1)
+            else:
+                events += exchange.on_row(frame, row)
+                looked += 1
+        results.append((events, exchange.snapshot()))
+    assert results[0] == results[1]
+    assert events[2].occurred_at == broke_at[0]
+    assert looked < 60

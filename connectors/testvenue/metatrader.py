@@ -98,6 +98,7 @@ class MetaTrader(Dialect):
             "trade_tick_size": float(market.tick_size),
             "trade_contract_size": float(market.multiplier),
             "filling_mode": 2,
+            "expiration_time": 0,
         }
 
     def symbol_info_tick(self, symbol: str) -> Row:

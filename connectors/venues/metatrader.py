@@ -111,7 +111,7 @@ class MetaTraderVenue:
             found.append(
                 Market(
                     instrument=instrument,
-                    kind="future",  # a trade moves no cash until it is closed
+                    kind="future" if rules["expiration_time"] else "margin",
                     base=rules["currency_base"],
                     quote=rules["currency_profit"],
                     lot_size=rules["volume_step"],

@@ -46,7 +46,7 @@ FUTURE = replace(
     STOCK, instrument="ES@test", kind="future", base="ES", tick_size=Decimal("0.25"), multiplier=Decimal(50)
 )
 CFD = replace(
-    DOLLAR_SPOT, instrument="XAUUSD@test", kind="future", base="XAU", lot_size=Decimal("0.01"), multiplier=Decimal(100)
+    DOLLAR_SPOT, instrument="XAUUSD@test", kind="margin", base="XAU", lot_size=Decimal("0.01"), multiplier=Decimal(100)
 )
 
 

@@ -62,7 +62,7 @@ def test_a_stop_that_filled_unseen_before_midnight_is_reported_and_not_repeated(
     rig.move(price)
     world.restart()
     world.run(40, 2)
-    assert (len(rig.engine.orders), rig.engine.position(rig.instrument)) == (placed, 0)
+    assert (len(rig.engine.orders), rig.engine.position(rig.instrument)) == (placed, Decimal(0))
     assert "position" in [each.about for each in world.written(DifferenceFound)]
 
 

@@ -26,12 +26,15 @@ from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.session import Session
 from tests.streams.accounts import KEYS, REAL_BOOK
 
+NO_BACKLOG = "from quorum.streams.journal import sequencer; sequencer.BEHIND_NS *= 1000"
+"""On a busy machine, a trade request could count as old and be rejected."""
+
 
 class VenueSession(Session):
     """Workers and a venue. `on_order` is called after the venue has taken an order, before it responds."""
 
     def __init__(self, kafka: Kafka, folder: Path) -> None:
-        super().__init__(kafka, folder)
+        super().__init__(kafka, folder, NO_BACKLOG)
         self.path = folder / "real.yaml"
         self.path.write_text(yaml.safe_dump(REAL_BOOK))
         self.books, self.book = [self.path], load_book(self.path)

@@ -84,7 +84,8 @@ class Client:
         """Within the block, send nothing after `send_by` and no order without its client id."""
         self._placing, self._statuses = placements, []
         try:
-            yield
+            with self.urgently():
+                yield
         finally:
             self._placing = ()
 
@@ -129,7 +130,7 @@ class Client:
         now = self._clock()
         wait_s = (self._paid_until - now) / NS_PER_S - self._burst_s
         self._paid_until = max(now, self._paid_until) + int(self.exchange.rateLimit * float(cost or 1) * NS_PER_MS)
-        if wait_s > 0 and not (self._placing or self._is_urgent):
+        if wait_s > 0 and not self._is_urgent:
             time.sleep(min(wait_s, TIMEOUT_MS / 1000))
 
     def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests

@@ -53,7 +53,7 @@ def test_a_limit_order_rests_fills_in_part_and_is_cancelled(rig: Rig) -> None:
     order = rig.order(limit=4900)
     report = rig.place(order)
     rig.move(4890, depth=1)
-    assert [(each.id, each.filled) for each in rig.venue.open_orders()] == [(order.id, 1)]
+    assert [(each.id, each.filled) for each in rig.venue.open_orders()] == [(order.id, Decimal(1))]
     for _ in range(2):
         rig.venue.cancel(order, report.venue_order)
         assert rig.state(order) == ("canceled", 1)

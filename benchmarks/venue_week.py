@@ -1,0 +1,236 @@
+"""Trades for a simulated week and compares the book's PnL with the test venue's ledger. Exits with 1 if they differ.
+
+    python -m benchmarks.venue_week [--hours 168] [--seed 1]
+
+The desk, the executor's driver, the adapter and ccxt are the real ones, and they talk to the venue over HTTP. The clock
+is virtual and the log is a list. Prices move, and the executor gets to work, once per `STEP_S`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import sys
+from collections import Counter, deque
+from collections.abc import Sequence
+from contextlib import closing
+from decimal import Decimal
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.agents.pipeline import Desk
+from quorum.connectors.testvenue.faults import FAULTS, ONLY_ON, Fault
+from quorum.connectors.testvenue.server import serve
+from quorum.connectors.testvenue.simulation import Simulation
+from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
+from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.execution import CancelRequested, OrderRequested, PositionAdjusted
+from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.venue import Market
+from quorum.streams.executor.driver import Driver
+
+START = 1_704_088_800 * NS_PER_S
+"""06:00 UTC, two hours before funding is paid."""
+STEP_S = 60
+RESTART_S = 5 * 3600
+CASES = {
+    "perpetual": ("binanceusdm", "quote"),
+    "spot, fees in the coin": ("binance", "received"),
+    "spot, fees in BNB": ("binance", "BNB"),
+}
+RATES: dict[Fault, float] = {
+    fault: 0.05 if fault in ONLY_ON else 0.003 for fault in FAULTS if fault not in ("liquidation", "manual_trade")
+}
+"""Every fault except those after which an operator should look at the book."""
+
+
+class Totals(NamedTuple):
+    """One side's accounts, with what is still held valued at the last price."""
+
+    pnl: Decimal
+    fees: Decimal
+    funding: Decimal
+    fills: int
+
+
+def book_for(exchange: str, market: Market, stop_atr: int) -> Book:
+    """Return a book that trades about once an hour."""
+    limits = dict.fromkeys(
+        ("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 9000
+    )
+    instrument = {"id": market.instrument, "lot_size": str(market.lot_size), "shortable": market.kind != "spot"}
+    return parse_book(
+        {
+            "name": "week",
+            "cash": 10_000,
+            "instruments": [instrument],
+            "features": {"ema_fast": 10, "ema_slow": 30},
+            "strategy": {"stop_atr": stop_atr, "target_atr": 1.5 * stop_atr},
+            "breakers": {"max_losing_streak": None},
+            "accounts": {exchange: {"exchange": exchange, **limits}},
+        }
+    )
+
+
+class Week:
+    """A book, its executor's log and its venue."""
+
+    def __init__(self, case: str, seed: int, stop_atr: int = 4) -> None:
+        self.exchange, fee_in = CASES[case]
+        self.now, self._seq = START, 0
+        self.simulation = Simulation(
+            self.exchange,
+            {},
+            {"BNB": Decimal(10)},
+            {},
+            fee_bps=Decimal("7.5"),
+            fee_in=fee_in,
+            volatility_pct=5,
+            seed=seed,
+            clock=self.clock,
+        )
+        self.engine, self.faults = self.simulation.engine, self.simulation.dialect.faults
+        (self.market,) = self.engine.markets.values()
+        self.desk = Desk(book_for(self.exchange, self.market, stop_atr))
+        self.decided: list[Event] = []
+        self.reported: list[Event] = []
+        self._journal: deque[Event] = deque()
+
+    def clock(self) -> int:
+        return self.now
+
+    def read(self) -> list[Event]:
+        return [each for each in self.decided if isinstance(each, (OrderRequested, CancelRequested))] + self.reported
+
+    def append(self, events: Sequence[Event]) -> None:
+        self.reported += events
+        self._journal += events
+
+    def run(self, hours: int) -> None:
+        """Trade, restarting the executor from its log now and then, and let it catch up at the end."""
+        book, dialect = self.desk.book, self.simulation.dialect
+        adapter = BinanceVenue if self.market.kind == "spot" else BinanceFuturesVenue
+        keys, account = Credentials(dialect.key, dialect.secret), book.accounts[self.exchange]
+        with serve(dialect.answer) as url, closing(adapter(account, book.instruments, keys, url, self.clock)) as venue:
+            venue.prepare()
+            for second in range(0, hours * 3600, STEP_S):
+                self.now = START + second * NS_PER_S
+                if second % RESTART_S == 0:
+                    driver = self._start(venue)
+                self._close_bar()
+                self._work(driver)
+            self.faults.rates = {}
+            for _ in range(20):
+                self.now += STEP_S * NS_PER_S
+                self._work(driver)
+
+    def _start(self, venue: Venue) -> Driver:
+        self.faults.rates = {}
+        venue.access()
+        driver = Driver(self.desk.book.name, self.desk.book.accounts[self.exchange], venue, self, self.clock)
+        self.faults.rates = RATES
+        return driver
+
+    def _close_bar(self) -> None:
+        name, now = self.market.instrument, self.now
+        first = float(self.engine.quotes[name].bid)
+        self.simulation.step(STEP_S)
+        last = float(self.engine.quotes[name].bid)
+        self._journal += (
+            BarClosed(
+                id=f"bar-{now}",
+                key=name,
+                occurred_at=now,
+                observed_at=now,
+                open=first,
+                high=max(first, last),
+                low=min(first, last),
+                close=last,
+                volume=1000.0,
+                interval_ns=STEP_S * NS_PER_S,
+            ),
+            ClockTicked(id=f"tick-{now}", key="clock", occurred_at=now, observed_at=now),
+        )
+
+    def _work(self, driver: Driver) -> None:
+        for _ in range(8):  # the first seconds of the step, in which it recovers from most faults
+            while self._journal or driver.work():
+                if self._journal:
+                    self._seq += 1
+                    for event in self.desk.apply(replace(self._journal.popleft(), seq=self._seq, book="week")):
+                        self.decided.append(event)
+                        if isinstance(event, (OrderRequested, CancelRequested)):
+                            driver.submit(event)
+            self.now += NS_PER_S
+
+    @property
+    def dust(self) -> list[Decimal]:
+        """The remainders of less than a lot that the book has written off. They are still at the venue."""
+        adjusted = (event for event in self.reported if isinstance(event, PositionAdjusted))
+        return [-each.quantity for each in adjusted if each.reason == "dust" and -each.quantity < self.market.lot_size]
+
+    @property
+    def complaints(self) -> list[str]:
+        """The differences that the executor found, and the events that it wrote twice."""
+        repeats = [name for name, count in Counter(event.id for event in self.reported).items() if count > 1]
+        return [event.text for event in self.reported if isinstance(event, DifferenceFound)] + repeats
+
+    def by_ledger(self) -> Totals:
+        """Return the totals from the venue's ledger. Fees in the coin count at their trade's price, and dust as 0."""
+        engine, market = self.engine, self.market
+        worth = {market.quote: Decimal(1), "BNB": engine.fee_price}
+        last, traded_at = engine.quotes[market.instrument].bid, {fill.id: fill.price for fill in engine.fills}
+        pnl, fees, funding = engine.unrealized(market.instrument), Decimal(0), Decimal(0)
+        for entry in engine.account.ledger:
+            if entry.kind != "deposit":
+                pnl += entry.amount * worth.get(entry.currency, last)
+            if entry.kind == "fee":
+                fees -= entry.amount * worth.get(entry.currency, traded_at[entry.trade])
+            if entry.kind == "funding":
+                funding -= entry.amount
+        return Totals(pnl - sum(self.dust) * last, fees, funding, len(engine.fills))
+
+    def by_book(self) -> Totals:
+        """Return the totals from the desk's accounts."""
+        portfolio = self.desk.portfolio
+        changes = [event for event in self.decided if isinstance(event, PositionChanged)]
+        funding = -sum((change.realised_pnl for change in changes if change.reason == "funding"), Decimal(0))
+        fills = sum(not change.reason for change in changes)
+        return Totals(portfolio.equity() - self.desk.book.cash, portfolio.state.fees, funding, fills)
+
+
+def main() -> None:
+    """Run every case and print both sides."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--hours", type=int, default=168)
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    logging.disable(logging.WARNING)  # one for each injected fault
+    differ = False
+    for case in CASES:
+        week = Week(case, options.seed)
+        week.run(options.hours)
+        print(f"{case}: {options.hours} hours, {week.faults.struck.total()} faults")
+        for side, totals in (("ledger", week.by_ledger()), ("book", week.by_book())):
+            print(
+                f"  {side:7}", *(f"{name} {Decimal(value).normalize():f} " for name, value in totals._asdict().items())
+            )
+        print("  events ", dict(Counter(type(event).__name__ for event in week.reported)), flush=True)
+        for complaint in week.complaints:
+            print(f"  problem: {complaint}")
+        if week.dust:
+            print(f"  both sides value {sum(week.dust):f} {week.market.base} of dust at 0")
+        differ |= week.by_ledger() != week.by_book() or bool(week.complaints)
+    sys.exit(int(differ))
+
+
+if __name__ == "__main__":
+    main()

@@ -37,14 +37,14 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Market
 from quorum.streams.executor.driver import Driver
 
-START = 1_704_088_800 * NS_PER_S
-"""06:00 UTC, two hours before funding is paid."""
+START = 1_704_094_200 * NS_PER_S
+"""07:30 UTC, half an hour before funding is paid."""
 STEP_S = 60
 RESTART_S = 5 * 3600
 CASES = {
     "perpetual": ("binanceusdm", "quote"),
-    "spot, fees in the coin": ("binance", "received"),
-    "spot, fees in BNB": ("binance", "BNB"),
+    "spot-coin-fees": ("binance", "received"),
+    "spot-bnb-fees": ("binance", "BNB"),
 }
 RATES: dict[Fault, float] = {
     fault: 0.05 if fault in ONLY_ON else 0.003 for fault in FAULTS if fault not in ("liquidation", "manual_trade")
@@ -218,7 +218,8 @@ def main() -> None:
     for case in CASES:
         week = Week(case, options.seed)
         week.run(options.hours)
-        print(f"{case}: {options.hours} hours, {week.faults.struck.total()} faults")
+        hits = sum(order.triggered for order in week.engine.orders.values())
+        print(f"{case}: {options.hours} hours, {week.faults.struck.total()} faults, {hits} stops and targets hit")
         for side, totals in (("ledger", week.by_ledger()), ("book", week.by_book())):
             print(
                 f"  {side:7}", *(f"{name} {Decimal(value).normalize():f} " for name, value in totals._asdict().items())

@@ -1,6 +1,6 @@
 """Trades for a simulated week and compares the book's PnL with the test venue's ledger. Exits with 1 if they differ.
 
-    python -m benchmarks.venue_week [--hours 168] [--seed 1]
+    python -m benchmarks.venue_week [--hours 168] [--seed 1] [--case perpetual]
 
 The desk, the executor's driver, the adapter and ccxt are the real ones, and they talk to the venue over HTTP. The clock
 is virtual and the log is a list. Prices move, and the executor gets to work, once per `STEP_S`.
@@ -62,7 +62,7 @@ class Totals(NamedTuple):
 
 
 def book_for(exchange: str, market: Market, stop_atr: int) -> Book:
-    """Return a book that trades about once an hour."""
+    """Return a book that trades a few times an hour."""
     limits = dict.fromkeys(
         ("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 9000
     )
@@ -212,10 +212,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--hours", type=int, default=168)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--case", choices=CASES, action="append", help="default: all, about two CPU minutes each")
     options = parser.parse_args()
     logging.disable(logging.WARNING)  # one for each injected fault
     differ = False
-    for case in CASES:
+    for case in options.case or CASES:
         week = Week(case, options.seed)
         week.run(options.hours)
         hits = sum(order.triggered for order in week.engine.orders.values())

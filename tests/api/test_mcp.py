@@ -167,6 +167,8 @@ def test_the_best_venue_has_the_best_fresh_price_after_costs(client: httpx2.Clie
         replace(account("off", 90), accepts_orders=False),
     )
     assert ranked("long", *unusable, plain) == [("plain", 100.1)]
+    with pytest.raises(QuorumError, match="others with real money"):
+        ranked("long", plain, replace(plain, real_money=True))
     for other in (account("future", 90, multiplier=Decimal(5)), replace(plain, currency="EUR")):
         with pytest.raises(QuorumError, match="different currencies or contract sizes"):
             ranked("long", plain, other)

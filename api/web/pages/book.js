@@ -7,7 +7,9 @@ import { adjust } from "../lib/route.js";
 import { badge, button, card, caveats, empty, heading, name, select } from "../parts/basics.js";
 import { eventList } from "../parts/events.js";
 import { server } from "../parts/frame.js";
-import { bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, statusBadge } from "../parts/glance.js";
+import {
+  bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, moneyBadge, statusBadge,
+} from "../parts/glance.js";
 import { chartCard } from "./book-chart.js";
 import { slider, timeForm } from "./book-slider.js";
 import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
@@ -26,11 +28,12 @@ export async function bookPage(route) {
     get(bookPath(book, "events"), { until: state.seq, group, limit: LISTED }),
     chartCard(route, moment, isPast),
   ]);
+  const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.status)] : badge("run");
   const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
   const happened = entries.filter(({ event }) => event.seq === state.seq);
   const others = [...server.live, ...server.runs];
   return [
-    heading([name(bookName(book)), health ? [badge("live", "info"), statusBadge(health.status)] : badge("run")], period,
+    heading([name(bookName(book)), badges], period,
       others.length > 1 && bookPicker("Book", bookChoices(others)),
       timeForm(moment),
       health && haltButtons(book, health),

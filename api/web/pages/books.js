@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, url } from "../lib/route.js";
 import { badge, caption, caveats, empty, field, gain, heading, name, side, tile, tiles } from "../parts/basics.js";
-import { figures, haltButtons, haltNote, healthAlarm, statusBadge } from "../parts/glance.js";
+import { figures, haltButtons, haltNote, healthAlarm, moneyBadge, statusBadge } from "../parts/glance.js";
 
 const MAX_RUNS = 50;
 
@@ -43,7 +43,7 @@ function liveBook({ id, state, health }) {
   ]);
   const waiting = state.confirmations.length;
   const inbox = waiting > 0 && h("a.badge.warn", { href: "#/inbox" }, `${format.plural(waiting, "trade")} to confirm`);
-  const real = health.real_money_at.length > 0 && badge("real money", "warn");
+  const real = moneyBadge(health);
   return bookCard(id, [badge("live", "info"), real, statusBadge(health.status), inbox], held, haltButtons(id, health),
     healthAlarm(health), haltNote(id, state), figures(id, state, health),
   );

@@ -11,7 +11,7 @@ import { commandButton } from "../parts/command.js";
 import { whyLink } from "../parts/events.js";
 import { evidence, levels } from "../parts/evidence.js";
 import { server } from "../parts/frame.js";
-import { bookChoices, bookPicker, healthAlarm } from "../parts/glance.js";
+import { bookChoices, bookPicker, healthAlarm, moneyBadge } from "../parts/glance.js";
 
 const LISTED = 10;
 const MAX_AGE_MS = 1000;
@@ -61,7 +61,7 @@ function trade(item) {
   const isNew = live && live.health.now - event.observed_at < NEW_NS; // it may have just taken another's place
   return decision(item, ["decline", "confirm"], event.id, () => [
     h("p.trade", side(event.side), ` ${format.exact(event.quantity)} `, name(event.instrument),
-      ` for about ${format.fixed(event.notional)} `, live?.state.currency),
+      ` for about ${format.fixed(event.notional)} `, live?.state.currency, " ", live && moneyBadge(live.health)),
     event.closes && h("p", `This ${event.target === "flat" ? "" : "first "}closes the position of ${event.closes}.`),
     event.request && h("p", badge("manual", "warn"), " A person or a program asked for this trade, not the strategy."),
     subject && facts(levels(subject.event)),

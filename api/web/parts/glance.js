@@ -26,6 +26,8 @@ export function bookPicker(label, choices) {
   return select(label, choices, book, (chosen) => location.assign(url({ page, book: chosen })));
 }
 
+export const moneyBadge = (health) => health.real_money_at.length > 0 && badge("real money", "warn");
+
 /** All three are always shown, so that a change of state never moves one under the pointer. */
 export function haltButtons(book, health) {
   return health.status !== "retired" && ["pause", "resume", "kill"].map((command) => commandButton(command, book));

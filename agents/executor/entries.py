@@ -18,6 +18,8 @@ MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
 COLLAR = Decimal("1.01")
 """A market buy with a `max_notional` pays at most this multiple of the ask. Venues refuse limits that are far away."""
+KEPT = Decimal("0.98")
+"""Share of a spot entry that is taken to be left at its stop, after fees and slippage."""
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
 
 
@@ -88,12 +90,26 @@ def _must_wait(state: State, line: Line, order: Order) -> bool:
 
 
 def _is_stopped_out(state: State, line: Line, entry: Order) -> bool:
-    for order in line.orders.values():
-        if order.role == "stop" and order.lot == entry.lot and order.is_wanted:
-            trigger, price = order.request.trigger_price, line.price(order.request.side, state.now)
-            if trigger and price and has_passed(order, trigger, price):
-                return True
+    for stop in _stops(line, entry):
+        trigger, price = stop.request.trigger_price, line.price(stop.request.side, state.now)
+        if trigger and price and has_passed(stop, trigger, price):
+            return True
     return False
+
+
+def _is_unsellable(line: Line, entry: Order, quantity: Decimal, price: Decimal) -> bool:
+    """Return whether the coins would be dust at their stop, which would then lose all of them."""
+    kept = floor_to_step(quantity * KEPT, line.market.lot_size)
+    for stop in _stops(line, entry) if line.market.kind == "spot" else ():
+        distance = stop.request.trigger_distance
+        trigger = price - distance if distance else stop.request.trigger_price or price
+        if kept * trigger < line.market.min_notional or kept < line.market.min_quantity:
+            return True
+    return False
+
+
+def _stops(line: Line, entry: Order) -> list[Order]:
+    return [o for o in line.orders.values() if o.role == "stop" and o.lot == entry.lot and o.is_wanted]
 
 
 def _objection(state: State, line: Line, order: Order) -> str:
@@ -117,6 +133,8 @@ def _breach(state: State, line: Line, order: Order, quantity: Decimal, unit: Dec
         return "the position on the other side is still open"
     if quantity < market.min_quantity or quantity * unit < market.min_notional:
         return f"the venue's minimum is a quantity of {market.min_quantity} and a notional of {market.min_notional}"
+    if _is_unsellable(line, order, quantity, unit):
+        return "at its stop, the position would be below the venue's minimum and could not be sold; use larger orders"
     open_loss = total(
         max(each.cost - each.position * each.last_price * each.market.multiplier, ZERO) for each in state.lines.values()
     )

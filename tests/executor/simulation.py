@@ -20,8 +20,9 @@ from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.testvenue.faults import FAULTS, Call, Fault, Faults
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
-from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.control import ClockTicked, KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementChanged
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Driver
@@ -77,7 +78,9 @@ class Session:
         self.wire.meanwhile, venue.may_freeze = self._meanwhile, self._may_freeze
         account = replace(ACCOUNT, other_holdings={markets[0].instrument: savings})
         strategy = {"stop_atr": random.choice((0.3, 1, 3)), "target_atr": random.choice((0.5, 2))}
-        self.world = World(self.engine, venue, self.clock.advance, account, strategy=strategy)
+        style = random.choice(("market", "market", "market", "twap", "twap", "chase", "post_only"))
+        execution = {} if style == "market" else {"style": style, "steps": 3, "interval_s": 4}
+        self.world = World(self.engine, venue, self.clock.advance, account, strategy=strategy, execution=execution)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
         self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
         self.is_stormy = False
@@ -165,6 +168,10 @@ class Session:
             self._wake_zombie()
         if self._strikes("resends", 0.02):
             world.orders += world.orders[-5:]
+        if world.desk.orders.state.schedules:
+            for key, quote in self.engine.quotes.items():
+                world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
+            world.tell(ClockTicked, "book")
         world.execute()
         if not self._strikes("lags", 0.5):
             world.journal()

@@ -170,6 +170,7 @@ def test_an_empty_order_book_triggers_nothing() -> None:
         ({"instrument": ETH}, "does not list this instrument"),
         ({"side": "sell"}, "cannot sell short"),
         ({"quantity": D("0.01")}, "the venue's minimum"),
+        ({"quantity": D("0.052")}, "could not be sold"),
         ({"quantity": D(500)}, "the balance is too low"),
         ({"limit_price": D("99.001")}, "tick size"),
         ({"limit_price": D(101), "post_only": True}, "would take"),
@@ -178,6 +179,7 @@ def test_an_empty_order_book_triggers_nothing() -> None:
 )
 def test_an_entry_that_cannot_be_placed_is_answered(fields: dict[str, Any], answer: str) -> None:
     case = Case()
+    case.stop()
     case.order(**fields)
     assert answer in case.last()
     assert not case.engine.orders

@@ -1,6 +1,6 @@
 """Runs the executor through seeded sessions with faults, kills and zombies, and checks it against the venue's books.
 
-python -m benchmarks.executor                        # 5,000 sessions
+python -m benchmarks.executor                        # 5,000 sessions; Ctrl-C prints the totals so far
 python -m benchmarks.executor --first 17 --seeds 1   # one again, with its log
 """
 
@@ -33,6 +33,9 @@ def main() -> int:
         except AssertionError as error:
             failed += 1
             print(f"seed {seed}: {error}", flush=True)
+        except KeyboardInterrupt:
+            options.seeds = seed - options.first
+            break
         counts += session.counts
         longest = {name: max(seconds, longest.get(name, 0)) for name, seconds in session.longest_s.items()}
         if options.seeds == 1:

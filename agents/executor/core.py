@@ -25,9 +25,9 @@ from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRe
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.venue import Market, Quote, Refusal
 
-PAUSES_S = (0.25, 0.5, 1, 2, 4, 8, 15)
+PAUSES_S = (0.25, 0.5, 1, 2, 4)
 """Time without any call after 1, 2, 3, … failures in a row. The call that failed waits twice as long, so that one
-broken endpoint does not starve the others."""
+broken endpoint does not starve the others. Longer pauses would leave a position without its stop after an outage."""
 
 
 def restore(book: str, account: Account, markets: Iterable[Market], history: Iterable[Event]) -> State:
@@ -212,8 +212,9 @@ def _pace(state: State, command: m.Command, result: object) -> None:
         state.reconcile_at = min(state.reconcile_at, now + POLL_NS)
         if isinstance(result, m.Failure) or result.kind in ("busy", "late"):
             state.backoffs = {key: each for key, each in state.backoffs.items() if each.until > now - OVERLAP_NS}
+            asked_s = result.retry_after_s if isinstance(result, Refusal) else 0
             for backoff, factor in ((state.pause, 1), (state.backoffs.setdefault(endpoint, Backoff()), 2)):
-                wait_s = max(factor * PAUSES_S[min(backoff.failures, len(PAUSES_S) - 1)], result.retry_after_s)
+                wait_s = max(factor * PAUSES_S[min(backoff.failures, len(PAUSES_S) - 1)], asked_s)
                 backoff.failures, backoff.until = backoff.failures + 1, now + int(wait_s * NS_PER_S)
             return
     state.pause.failures = 0

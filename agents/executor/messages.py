@@ -69,8 +69,6 @@ class Tick(Struct, frozen=True):
 class Failure(Struct, frozen=True):
     """The outcome of a command is unknown."""
 
-    retry_after_s: float = 0.0
-
 
 class Answer(Struct, frozen=True):
     """The end of the last command. `result` is what the port returned, or a Failure."""

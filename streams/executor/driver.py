@@ -53,7 +53,7 @@ class Driver:
             except VenueError as error:
                 _logger.warning("%s: %s failed: %s", self.state.book, type(command).__name__, error)
                 self.failure, self.failed_at = str(error), self._clock()
-                result = m.Failure(getattr(error, "retry_after_s", 0.0))
+                result = m.Failure()
             self._step(m.Answer(self._clock(), command, result))
         return bool(commands)
 

@@ -40,7 +40,7 @@ def handle_errors(app: FastAPI) -> None:
 
 async def _refused(request: HTTPConnection, error: QuorumError) -> Json:
     statuses = {NotFoundError: HTTPStatus.NOT_FOUND, KafkaError: HTTPStatus.SERVICE_UNAVAILABLE}
-    status = next((status for kind, status in statuses.items() if isinstance(error, kind)), HTTPStatus.BAD_REQUEST)
+    status = next((statuses[kind] for kind in type(error).__mro__ if kind in statuses), HTTPStatus.BAD_REQUEST)
     return _problem(without_paths(str(error), request.app.state.sources), status)
 
 

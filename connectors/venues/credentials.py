@@ -27,7 +27,7 @@ class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Return a representation without secrets."""
         return "Credentials(...)"
 
-    def __rich_repr__(self) -> list[str]:
+    def __rich_repr__(self) -> list[tuple[str, object]]:
         """Return no fields to show."""
         return []
 

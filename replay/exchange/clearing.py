@@ -110,14 +110,22 @@ class Clearing:
             return []
         held = self._holding(k)
         level, side = liquidation_price(held, self._cash(), self._holdings()), 1 if held.quantity > ZERO else -1
-        is_new = self._carried[k].entered_at > moment.starts_at
-        first, worst = _adverse_path(moment, side, before, is_new=is_new)
+        hedges_at = self._hedges_priced_at(held) if moment.kind == BAR else []
+        if hedges_at and (before or moment.starts_at in hedges_at):
+            return []  # one leg's low says nothing of the account: it is judged once every leg has closed this bar
+        at_close = bool(hedges_at) or self._carried[k].entered_at > moment.starts_at
+        first, worst = _adverse_path(moment, side, before, self._book.venue.stop_overrun_pct, at_close=at_close)
         if level is None or side * (worst - float(level)) > 0.0:
             return []
         has_gapped = side * (first - float(level)) <= 0.0
         held = held._replace(price=exact(first) if has_gapped and held.is_cross else level)
-        at = moment.starts_at if has_gapped and not is_new else moment.occurred_at
+        at = moment.starts_at if has_gapped and not at_close else moment.occurred_at
         return [self._close(k, held, LIQUIDATION, self._penalty(held), at, moment.observed_at)]
+
+    def _hedges_priced_at(self, held: Holding) -> list[int]:
+        """Return the times of the last prices of the positions on the other side that share this one's margin."""
+        opposite = (k for k in self.contracts if held.is_cross and self._state.positions[k] * held.quantity < ZERO)
+        return [self._state.seen.last_at.item(k) for k in opposite if self._holding(k).is_cross]
 
     def _penalty(self, held: Holding) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""
@@ -159,21 +167,25 @@ class Clearing:
         return fill
 
 
-def _adverse_path(moment: Moment, side: int, before: Working | None, *, is_new: bool) -> tuple[float, float]:
+def _adverse_path(
+    moment: Moment, side: int, before: Working | None, overrun_pct: float, *, at_close: bool
+) -> tuple[float, float]:
     """Return the first and the worst price of a row for a position, until the order `before` can trade.
 
-    `is_new` says that the position was opened at the close of this bar.
+    With `at_close`, only a bar's close counts, as for a position that was opened there.
     """
     values = moment.values
     if moment.kind != BAR:
         price = values[1 if moment.kind == QUOTE and side < 0 else 0]
         return price, price
     first, high, low, last = values[:4]
-    if is_new:
+    worst = low if side > 0 else high
+    if at_close:
         return last, last
     if before is not None and before.active_at <= moment.starts_at:
         if before.triggered:
             return first, first
         if before.request.order_type == "stop":
-            low, high = min(first, max(low, before.level)), max(first, min(high, before.level))
-    return first, low if side > 0 else high
+            trigger = min(first, max(low, before.level)) if side > 0 else max(first, min(high, before.level))
+            return first, first if trigger == first else trigger + (worst - trigger) * overrun_pct / 100.0
+    return first, worst

@@ -25,7 +25,7 @@ from tests.patience import PATIENCE_S, wait_for
 if TYPE_CHECKING:
     from playwright.sync_api import Page
 
-UNTIMED = {"reads": Rate(0, 10**9), "writes": Rate(0, 10**9), "request_timeout_s": int(PATIENCE_S)}
+UNTIMED: dict[str, Any] = {"reads": Rate(0, 10**9), "writes": Rate(0, 10**9), "request_timeout_s": int(PATIENCE_S)}
 
 
 @dataclass

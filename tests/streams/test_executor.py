@@ -15,10 +15,10 @@ from quorum.agents.agent import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
+from quorum.schemas.events.execution import OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.operations import StateSaved
 from quorum.streams.paper import account as paper
-from quorum.streams.paper.account import Offsets, Order, PaperBook
+from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
 from tests.replay.test_exchange_properties import Case, cases
 from tests.streams.accounts import with_account
 from tests.streams.papers import History, kinds, replayed, simulate
@@ -32,7 +32,7 @@ class Topics:
         self.journal = _framed(history.journal, rng)
         self.orders = _repeated(history.orders, rng)
         self.progress = _repeated(_some(history.progress, rng), rng)
-        self.fills: list[OrderAnswer] = []
+        self.fills: list[Answer] = []
         self.states: list[StateSaved] = []
         self.start()
 
@@ -74,7 +74,7 @@ class Topics:
         else:
             self.book.update_progress(records[offset])
 
-    def run(self, *, faults: bool = False) -> list[OrderAnswer]:
+    def run(self, *, faults: bool = False) -> list[Answer]:
         """Run to the end; return the fills in the order in which they were produced."""
         while self.book.seq < self.history.journal[-1].seq:
             self.turn(faults=faults)
@@ -107,12 +107,12 @@ def _some(progress: Sequence[Event], rng: Random) -> list[Event]:
     return [event for event in progress[:-1] if rng.random() < 0.3] + [progress[-1]]
 
 
-def in_one_pass(history: History) -> list[OrderAnswer]:
+def in_one_pass(history: History) -> list[Answer]:
     """Return the answers of a single pass over a history, in time order."""
     return feed(PaperBook(history.book.name, history.book), history)
 
 
-def feed(book: PaperBook, history: History) -> list[OrderAnswer]:
+def feed(book: PaperBook, history: History) -> list[Answer]:
     """Process a whole history in one pass and return the answers."""
     for offset, entry in enumerate(history.journal):
         book.add_entry(offset, entry)
@@ -124,7 +124,7 @@ def feed(book: PaperBook, history: History) -> list[OrderAnswer]:
     return book.release(NEVER - 1)
 
 
-def in_time(answers: Sequence[OrderAnswer]) -> list[OrderAnswer]:
+def in_time(answers: Sequence[Answer]) -> list[Answer]:
     return sorted(answers, key=lambda answer: answer.observed_at)
 
 

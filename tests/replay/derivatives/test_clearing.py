@@ -71,6 +71,28 @@ def test_a_bars_low_liquidates_an_entry_at_its_open_but_not_one_at_its_close(sen
     assert len(exits(events)) == count
 
 
+@pytest.mark.parametrize(("low", "closed_by"), [(88, "out 91.5"), (80, "liquidation 90.91")])
+def test_a_stop_that_would_overrun_the_liquidation_price_comes_too_late(low: int, closed_by: str) -> None:
+    book = replace(book_with(), venue=replace(book_with().venue, stop_overrun_pct=50.0))
+    orders = [(0, order("in", "buy", "10")), (60, order("out", "sell", "10", stop="95", reduce=True))]
+    assert exits(play(book, [CALM, bar(1, f"100 100 {low} 90")], [*orders]))[0].startswith(closed_by)
+
+
+@pytest.mark.parametrize("first", [0, 1])
+@pytest.mark.parametrize(("short_leg", "liquidations"), [("100 100 70 70", 0), ("100 100 99 99", 1)])
+def test_a_hedged_account_is_judged_once_both_legs_have_closed(first: int, short_leg: str, liquidations: int) -> None:
+    names = COIN, "B/USD@sim"
+    exchange = SimulatedExchange(
+        replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
+    )
+    send(exchange, order("a", "buy", "10"), ns(0))
+    send(exchange, replace(order("b", "sell", "10"), instrument=names[1]), ns(0))
+    falls = bar(1, "100 100 70 70"), bar(1, short_leg)._replace(instrument=1)
+    frame = frame_of([CALM, CALM._replace(instrument=1), falls[first], falls[1 - first]], names)
+    fills = exits([event for row in range(4) for event in exchange.on_row(frame, row)])
+    assert sum(fill.startswith("liquidation") for fill in fills) == liquidations
+
+
 def test_a_cross_position_counts_other_cross_positions_but_neither_isolated_gains_nor_spot() -> None:
     cross, ten, cost = replace(PERP, margin_mode="cross"), Decimal(10), Decimal(1000)
     holdings = [

@@ -215,7 +215,9 @@ def test_a_completed_order_is_not_filled_again(history: History) -> None:
     known = [replace(answer, id=f"{answer.id}-before") for answer in ends.values()]
     book = PaperBook(history.book.name, history.book)
     book.mark_produced(known)
-    assert feed(book, history) == [answer for answer in in_time(history.answers) if answer.order not in ends]
+    assert feed(book, history) == [
+        answer for answer in in_time(history.answers) if getattr(answer, "order", "") not in ends
+    ]
     again = PaperBook(history.book.name, history.book)
     assert again.restore(decode_own(encode(book.saved(Offsets()))))  # type: ignore[arg-type]
     assert again._ended == set(ends)

@@ -34,6 +34,7 @@ from quorum.schemas.venue import (
 )
 
 PAPER_URL = "tws://127.0.0.1:7497"
+PAPER_PREFIX = "DU"
 CLIENT_ID = "72"
 COMMISSION_WAIT_S = 10
 SECURITIES = ("STK", "FUT", "OPT", "FOP", "CFD")
@@ -58,7 +59,7 @@ ADDED_LIQUIDITY = 1
 
 
 class IbVenue:
-    """Implements `Venue`. The key of the credentials is the account number, needed if the login has several."""
+    """Implements `Venue`. The key of the credentials is the account number, optional for a lone paper account."""
 
     def __init__(
         self,
@@ -232,7 +233,7 @@ class IbVenue:
         """Return the client. The account is checked each time, since TWS may come back under another login."""
         client = self._tws.begin()
         numbers = client.getAccounts()
-        if not self._number and len(numbers) == 1:
+        if not self._number and len(numbers) == 1 and numbers[0].startswith(PAPER_PREFIX):
             self._number = numbers[0]
         if self._number not in numbers:
             variable = f"QUORUM_VENUE_{self._account.name.upper()}_KEY"

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 
 import pytest
-from ib_async import IB, LimitOrder, Stock
+from ib_async import IB, Client, LimitOrder, Stock
 from msgspec.structs import replace
 
 from quorum.connectors.testvenue.faults import Faults
@@ -103,6 +103,15 @@ def test_a_pair_whose_stop_trades_at_once_leaves_no_target(rig: Rig) -> None:
 def test_the_account_is_never_guessed(number: str) -> None:
     with ib_rig(STOCK, number) as rig, pytest.raises(VenueError, match="set QUORUM_VENUE_IB_KEY"):
         rig.venue.access()
+
+
+def test_a_lone_account_is_adopted_only_if_it_is_paper(monkeypatch: pytest.MonkeyPatch) -> None:
+    with ib_rig(STOCK, "") as rig:
+        monkeypatch.setattr(Client, "getAccounts", lambda _: ["U1234567"])
+        with pytest.raises(VenueError, match="logged in to U1234567; set QUORUM_VENUE_IB_KEY"):
+            rig.venue.access()
+        monkeypatch.setattr(Client, "getAccounts", lambda _: [Gateway.key])
+        assert not rig.venue.access().problems
 
 
 def test_shares_can_be_sold_short_but_not_post_only() -> None:

@@ -149,7 +149,7 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
             event = good(kind, fields, f"{kind.__name__}-good")
             session.send_unchanged(event, event, event)
             bad += [(topic, encode(event), "is a duplicate")] * 2
-        late = good(*GOOD[9], "late-fill", age_s=2000)
+        late = good(OrderFilled, dict(GOOD)[OrderFilled], "late-fill", age_s=2000)
         session.send_unchanged(late)
         letters = wait_for_letters(session, len(bad))
         session.wait_until_processed(book)

@@ -116,7 +116,7 @@ def _questions(state: State, line: Line) -> Iterator[Wish]:
             yield Wish(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
     for placed in trades.to_identify(state, line):
         yield Wish(Rank.CLARIFY, m.Find(placed.placement))
-    if line.live and state.orders_at <= state.now:
+    if (line.live or line.forgotten) and state.orders_at <= state.now:
         yield Wish(Rank.POLL, m.ReadOrders(), state.orders_at)
     if line.opened_at and line.trades_at <= state.now and (line.is_stale or line.live or line.position):
         read = m.ReadTrades(line.market.instrument, line.trades_until - OVERLAP_NS)

@@ -115,6 +115,8 @@ def _stops(line: Line, entry: Order) -> list[Order]:
 def _objection(state: State, line: Line, order: Order) -> str:
     """Return why an entry is ruled out at any price, or an empty string."""
     request, market = order.request, line.market
+    if state.entry_ban:
+        return state.entry_ban
     if found := next((each for each, count in state.differences.items() if count > 1), None):
         return f"book and venue differ: {found.text}"
     if market.kind == "spot" and request.side == "sell":

@@ -180,6 +180,8 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
     for placed in line.live.values():
         if placed.order.role != "entry" and placed.placement.order_type == "market":
             return placed.order, ZERO
+    if line.has_unknown_closer:  # no stop makes room for an order that cannot be sent
+        return None, ZERO
     wanted = [(cover.order, cover.quantity) for cover in active if cover.order.is_triggered]
     for order in line.orders.values():
         if order.role == "exit" and order.is_wanted and not _awaits_entry(line, order):

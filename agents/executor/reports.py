@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from quorum.agents.executor.ledger import accept, end, signal
@@ -9,6 +10,8 @@ from quorum.agents.executor.state import NEVER, POLL_NS, Difference, Line, Order
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal
+
+_PLACEMENT_ID = re.compile("[0-9a-f]{32}")
 
 
 def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
@@ -37,14 +40,14 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         placed.order.failures += placed.status == "sent" and placed.order.role == "stop"
         signal(state, placed, "absent", reason="the venue does not know the order")
         placed.find_at = NEVER
-        line.doubt()
-        line.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
+        _recount(state, line)
 
 
 def on_open_orders(state: State, listing: Sequence[OrderReport]) -> None:
     """Apply the list of open orders. One of ours that is missing from it is looked up, never presumed ended."""
     state.orders_at, state.foreign_orders = state.now + POLL_NS, []
     for line in state.lines.values():
+        _note_forgotten(state, line, listing)
         for placed in line.live.values():
             if placed.status == "open":
                 placed.find_at = 0
@@ -59,6 +62,21 @@ def on_open_orders(state: State, listing: Sequence[OrderReport]) -> None:
             text = f"the open order {listed.venue_order} ({listed.side} {listed.quantity}) is not the book's"
             advice = "Cancel it at the venue, and stop any other program that trades on this account."
             state.foreign_orders.append(Difference("order", listed.instrument, text, advice))
+
+
+def _note_forgotten(state: State, line: Line, listing: Sequence[OrderReport]) -> None:
+    """Note the orders that only a lost part of the log explains. One that is no longer listed may have traded."""
+    unknown = (each for each in listing if each.instrument == line.market.instrument and not line.known(each.id))
+    sides = {each.side for each in unknown if _PLACEMENT_ID.fullmatch(each.id)}
+    if sides != line.forgotten:
+        line.forgotten = sides
+        _recount(state, line)
+
+
+def _recount(state: State, line: Line) -> None:
+    """Have trades and holdings read before anything is closed."""
+    line.doubt()
+    line.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
 
 
 def _deadline(line: Line, placement: Placement) -> int:

@@ -153,6 +153,8 @@ class Line(Struct):
     """Part of the position that the venue has twice reported not to hold."""
     is_confirmed: bool = False
     """Whether holdings have shown what is left to close, since the start and since an order last vanished."""
+    forgotten: set[Side] | None = None
+    """Sides of the open orders that an executor has placed and the log lacks. None until the orders are listed."""
 
     def placed(self, order: Order) -> list[Placed]:
         """Return the live placements of an order."""
@@ -177,10 +179,17 @@ class Line(Struct):
         return self.quote.ask if side == "buy" else self.quote.bid
 
     @property
+    def has_unknown_closer(self) -> bool:
+        """Whether an order that the log lacks may close the position, so that another could reverse it."""
+        return not self.market.has_reduce_only and (self.forgotten is None or any(map(self.closable, self.forgotten)))
+
+    @property
     def may_close(self) -> bool:
         """Whether a closing order cannot open a position. Trades alone do not prove it: IB forgets them at midnight."""
         is_held = self.is_confirmed or self.market.kind == "spot"
-        return self.market.has_reduce_only or (is_held and not (self.is_stale or self.unbooked))
+        return self.market.has_reduce_only or (
+            is_held and not (self.is_stale or self.unbooked or self.has_unknown_closer)
+        )
 
     @property
     def is_steady(self) -> bool:
@@ -229,6 +238,8 @@ class State(Struct):
     """Number of answers so far. It orders answers that have the same time."""
     outbox: list[Event] = []
     is_read_only: bool = False
+    entry_ban: str = ""
+    """Why the worker allows no entries; empty if it does."""
     pause: Backoff = field(default_factory=Backoff)
     backoffs: dict[object, Backoff] = {}
     orders_at: int = 0

@@ -19,9 +19,10 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.schemas.events.operations import ExecutorReported
+from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import RETRY_S, newest_first, read_back, read_own
+from quorum.streams.kafka.reading import RETRY_S, newest_first, newest_position, read_back, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
 from quorum.streams.kafka.wire import EXECUTORS, FILLS, ORDERS, headers_of, key_of
@@ -30,20 +31,27 @@ from quorum.streams.monitoring import metrics
 MAX_POLL_RECORDS = 500
 SETTLE_S = 60.0
 """How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
+REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/operations.md'
 log = getLogger("quorum.executor")
 
 
 def history(kafka: Kafka, book: str) -> tuple[list[Event], int]:
     """Return a book's orders followed by its fills, and the next offset of `orders`. Raises KafkaError."""
     partition = partition_of(book)
-    for (topic, _), (low, _) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
+    journaled = newest_position(kafka, partition).offsets.get(FILLS, {}).get(str(partition), 0)  # before the ends
+    for (topic, _), (low, high) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
         if low:
             raise KafkaError(f"topic {topic} has lost its first {low:,} offsets; restore it with `quorum restore`")
+        if topic == FILLS and high < journaled:
+            raise KafkaError(f"topic {FILLS} ends at offset {high:,}, but the journal has read {journaled:,}; {REMEDY}")
     _await_commits(kafka, FILLS, partition)
     answers = list(read_back(kafka, FILLS, partition, 0))  # first, so that none answers an order that is not read
     orders = list(read_back(kafka, ORDERS, partition, 0))
-    fills = (event for each in answers if (event := read_own(each.value(), Event)) and _belongs(event, FILLS, book))
-    return [*_requests(orders, book), *fills], cast("int", orders[-1].offset()) + 1 if orders else 0
+    fills = [event for each in answers if (event := read_own(each.value(), Event)) and _belongs(event, FILLS, book)]
+    requests = list(_requests(orders, book))
+    if lost := {each.order for each in fills if isinstance(each, PlacementStarted)} - {each.id for each in requests}:
+        raise KafkaError(f"topic {ORDERS} lacks {len(lost):,} of the orders that {book} has placed; {REMEDY}")
+    return [*requests, *fills], cast("int", orders[-1].offset()) + 1 if orders else 0
 
 
 def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:

@@ -87,7 +87,7 @@ class VenueExecutor:
         READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
 
     def run(self, stopping: threading.Event) -> None:
-        """Execute until `stopping` is set. Resting orders stay at the venue.
+        """Execute until `stopping` is set, which the book's retirement also does. Resting orders stay at the venue.
 
         Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
         command does not end a working executor.
@@ -116,13 +116,16 @@ class VenueExecutor:
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, time.time_ns)
         self._health.running(PART)
         with closing(Orders(self._kafka, book, fenced.orders_end)) as orders:
-            mismatch = ""
+            driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
             while not stopping.is_set():
-                if is_due := self._report_age_s() >= REPORT_S:
-                    self._registry.refresh()
-                    mismatch = disagreement(self._book, self._name, self._registry)
-                problem = _problem_of(driver) or mismatch
-                if is_due or problem != self._problem:
+                if self._registry.refresh():
+                    driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
+                if book in self._registry.retired:
+                    log.info("exiting: the book has been retired", extra={"book": book})
+                    stopping.set()
+                    return
+                problem = _problem_of(driver) or driver.state.entry_ban
+                if self._report_age_s() >= REPORT_S or problem != self._problem:
                     self._report(fenced, problem)
                     RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
                     DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -14,26 +13,26 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Producer
 from msgspec.structs import replace
 
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
-from quorum.schemas.base import derived_event
-from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import KafkaError, ReplacedError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected, OrderRequested
-from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.lifecycle import BookChanged, BookRetired
+from quorum.schemas.events.placements import PlacementStarted
 from quorum.streams.executor import topics, worker
 from quorum.streams.executor.shadow import run_shadow, shadow_of
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.kafka import transactions
-from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring.health import Health
 from tests.connectors.venues.rig import PRICE, SPOT
-from tests.integration.venues import trading
+from tests.integration.venues import as_desk, trading
 from tests.patience import PATIENCE_S, wait_for
 from tests.schemas.samples import sparse
 from tests.streams.accounts import KEYS, REAL_BOOK, with_account
@@ -82,7 +81,8 @@ def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kaf
         assert session.order_requests == sent
         assert [fill.side for fill in engine.fills] == _fills(kafka) == ["buy", "sell", "buy"]
 
-        assert "real and test agree" in session.command("reconcile", "real", "--url", session.url).stdout
+        reconcile = partial(session.command, "reconcile", "real", "--url", session.url)
+        session.wait_for("book and venue agree", lambda: "real and test agree" in reconcile().stdout)
         session.stop(successor)
         engine.trade_manually(SPOT.instrument, "buy", Decimal(1))
         differing = session.command("reconcile", str(session.path), "--url", session.url)
@@ -116,6 +116,21 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
     assert history(kafka, "real")[0] == [accepted]
 
 
+def test_a_history_that_lacks_a_placed_order_is_refused(kafka: Kafka) -> None:
+    FencedLog(kafka, "real", "test").append([replace(sparse(PlacementStarted), book="real")])
+    with pytest.raises(KafkaError, match="lacks 1 of the orders that real has placed; check the stops"):
+        history(kafka, "real")
+
+
+def test_a_history_that_ends_before_the_journal_is_refused(kafka: Kafka) -> None:
+    producer, partition = Producer({"bootstrap.servers": kafka.bootstrap}), partition_of("real")
+    headers = frame_headers(Position(offsets={"fills": {str(partition): 1}}), 0)
+    producer.produce(kafka.name("journal"), b"", partition=partition, headers=headers)
+    producer.flush()
+    with pytest.raises(KafkaError, match="ends at offset 0, but the journal has read 1; check the stops"):
+        history(kafka, "real")
+
+
 @pytest.fixture
 def venue() -> DirectVenue:
     engine = Engine([SPOT], {"USDT": BOOK.cash})
@@ -123,21 +138,13 @@ def venue() -> DirectVenue:
     return DirectVenue(engine)
 
 
-def _as_desk(kafka: Kafka, book: Book, kind: type[BookChanged | OrderRequested]) -> None:
-    entry = {"instrument": SPOT.instrument, "side": "buy", "order_type": "market", "role": "entry", "approval": "a"}
-    fields = {"settings": settings_of(book)} if kind is BookChanged else {**entry, "quantity": Decimal(1)}
-    publisher, now = Publisher(kafka), time.time_ns()
-    publisher.send(derived_event(kind, "test", "desk", now, book=book.name, at=now, seq=1, **fields))
-    publisher.confirm()
-
-
 @contextmanager
-def _running(run: Callable[[threading.Event], None]) -> Iterator[None]:
+def _running(run: Callable[[threading.Event], None]) -> Iterator[threading.Event]:
     stopping = threading.Event()
     with ThreadPoolExecutor(1) as pool:
         future = pool.submit(run, stopping)
         try:
-            yield
+            yield stopping
         finally:
             stopping.set()
     future.result()
@@ -147,27 +154,45 @@ def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
     kafka: Kafka, venue: DirectVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker, "REPORT_S", 0.5)
-    _as_desk(kafka, BOOK, BookChanged)
+    as_desk(kafka, BOOK, BookChanged)
     health = Health("test")
     with _running(VenueExecutor(kafka, with_account(BOOK, max_order_notional=1), "test", venue, health).run):
         wait_for(lambda: health.readyz()[0])
         FencedLog(kafka, "real", "test")  # as the broker does when a transaction times out
-        _as_desk(kafka, BOOK, OrderRequested)
+        as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: any(isinstance(event, OrderRejected) for event in history(kafka, "real")[0]))
         assert not venue.engine.orders
 
         venue.faults.rates["lost_before"] = 1.0
         FencedLog(kafka, "real", "test")
         wait_for(lambda: "lost" in str(topics.newest_report(kafka, "real", "test")))
-        assert not health.readyz()[0]
+        wait_for(lambda: not health.readyz()[0])
+
+
+def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: Kafka, venue: DirectVenue) -> None:
+    as_desk(kafka, BOOK, BookChanged)
+    health = Health("test")
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, health).run) as stopping:
+        as_desk(kafka, BOOK, OrderRequested)
+        wait_for(lambda: bool(venue.engine.fills))
+        as_desk(kafka, with_account(BOOK, profile="other"), BookChanged)
+        wait_for(lambda: "differ in the account" in str(health.readyz()))
+        as_desk(kafka, BOOK, OrderRequested)
+        as_desk(kafka, BOOK, OrderRequested, side="sell", role="exit", reduce_only=True)
+        wait_for(lambda: "sell" in _fills(kafka))
+        [rejected] = (event for event in history(kafka, "real")[0] if isinstance(event, OrderRejected))
+        assert "differ in the account" in rejected.reason
+        as_desk(kafka, BOOK, BookRetired)
+        wait_for(stopping.is_set)
+    assert _fills(kafka) == ["buy", "sell"]
 
 
 def test_a_shadow_sends_and_writes_nothing(kafka: Kafka, venue: DirectVenue, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "quorum.shadow")
-    _as_desk(kafka, shadow_of(BOOK), BookChanged)
+    as_desk(kafka, shadow_of(BOOK), BookChanged)
     with _running(partial(run_shadow, kafka, BOOK, "test", venue)):
         wait_for(lambda: "shadowing" in caplog.text)
-        _as_desk(kafka, shadow_of(BOOK), OrderRequested)
+        as_desk(kafka, shadow_of(BOOK), OrderRequested)
         wait_for(lambda: "would place" in caplog.text)
     assert not venue.engine.orders
     assert (len(history(kafka, "real")[0]), len(history(kafka, "real-shadow")[0])) == (0, 1)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from decimal import Decimal
 from pathlib import Path
+from typing import Any
 
 import yaml
 
@@ -18,9 +19,14 @@ from quorum.connectors.testvenue.binance.spot import BinanceSpot
 from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.testvenue.faults import Faults
 from quorum.connectors.testvenue.server import Request, Response, serve
+from quorum.schemas.base import Event, derived_event
+from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import Target
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import QuoteTicked
+from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.session import Session
@@ -72,6 +78,18 @@ class VenueSession(Session):
         request = TradeRequested(**fields, instrument=SPOT.instrument, target=target, stop_price=stop)
         self.send_unchanged(request)
         return request.observed_at
+
+
+def as_desk(kafka: Kafka, book: Book, kind: type[Event], **fields: Any) -> None:
+    """Publish an event as the book's desk would. An order is a market entry, unless `fields` say otherwise."""
+    if kind is BookChanged:
+        fields["settings"] = settings_of(book)
+    elif kind is OrderRequested:
+        entry = {"instrument": SPOT.instrument, "side": "buy", "order_type": "market", "role": "entry", "approval": "a"}
+        fields = {**entry, "quantity": Decimal(1), **fields}
+    publisher, now = Publisher(kafka), time.time_ns()
+    publisher.send(derived_event(kind, "test", "desk", now, book=book.name, at=now, seq=1, **fields))
+    publisher.confirm()
 
 
 @contextmanager

@@ -1,0 +1,72 @@
+"""An executor whose log lacks its last records, as after a restore. The account also holds coins of its owner."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+import pytest
+
+from quorum.schemas.venue import Placement
+from tests.agents.builders import BTC
+from tests.executor.invariants import owned
+from tests.executor.test_duties import Case
+
+
+@pytest.fixture(params=["spot", "margin", "future with OCO"])
+def case(request: pytest.FixtureRequest) -> Case:
+    """Return a long position without a stop, at a venue that has no reduce-only and takes a client id twice."""
+    coins = 10 if request.param == "spot" else 0
+    case = Case(request.param, coins, other_holdings={BTC: Decimal(coins)})
+    case.engine.unique_ids = "none"
+    case.order()
+    return case
+
+
+def forget(case: Case, orders: int, fills: int) -> None:
+    del case.orders[orders:], case.fills[fills:]
+    case.restart()
+    case.run(15)
+
+
+@pytest.mark.parametrize("is_order_lost", [False, True])
+@pytest.mark.parametrize("is_hit", [False, True])
+def test_nothing_is_added_to_a_forgotten_stop(case: Case, is_order_lost: bool, is_hit: bool) -> None:
+    kept = len(case.fills)
+    case.stop()
+    forget(case, 2 - is_order_lost, kept)
+    case.exit()
+    assert (len(case.engine.orders), case.stops(), case.differences()) == (2, [(2, 90)], ["order"])
+    if is_hit:
+        case.move(80)
+    else:
+        case.engine.cancel(*case.engine.open_orders())
+    case.run(15)
+    assert (owned(case, BTC), case.stops(), len(case.engine.fills)) == (0, [], 2)
+
+
+def test_a_forgotten_exit_is_not_repeated(case: Case) -> None:
+    case.stop()
+    kept = len(case.fills)
+    case.exit()
+    forget(case, 3, kept)
+    assert (owned(case, BTC), len(case.engine.orders)) == (0, 3)
+
+
+def test_a_manual_order_does_not_hold_up_a_stop(case: Case) -> None:
+    one, far = Decimal(1), Decimal(150)
+    case.venue.place(
+        [
+            Placement(
+                id="web_1",
+                instrument=BTC,
+                side="sell",
+                order_type="limit",
+                quantity=one,
+                limit_price=far,
+                send_by=2**62,
+            )
+        ]
+    )
+    case.restart()
+    case.stop()
+    assert (2, 90) in case.stops()

@@ -51,11 +51,14 @@ class Executor:
 
     def run(self) -> None:
         """Restore the state from earlier fills and orders, then process new events until interrupted."""
+        for event in self.history("books"):
+            self.process(event)
+        books = self.resume_at
         for event in self.history("fills"):
             self.apply(event)
         for event in self.history("orders"):
             self.process(event)
-        self.consumer.assign([*self.resume_at, *self.partitions_of("ticks", OFFSET_END)])
+        self.consumer.assign([*books, *self.resume_at, *self.partitions_of("ticks", OFFSET_END)])
         while True:
             self.expire()
             message = self.consumer.poll(0.1)
@@ -89,9 +92,11 @@ class Executor:
     # Input
 
     def process(self, event: Event) -> None:
-        """Process an order or a cancel request; ignore repeated orders."""
+        """Process the book's settings, an order or a cancel request; ignore repeated orders."""
         if event.get("book") != self.book:
             return
+        if event["type"] == "BookChanged" and json.loads(event["settings"]).get("accounts"):
+            raise SystemExit(f"execute_orders.py invents fills, and {self.book} has a real account; name a paper book")
         if event["type"] == "CancelRequested":
             order = self.open.get(event["order"])
             if order is not None:

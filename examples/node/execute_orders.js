@@ -133,6 +133,9 @@ async function take(event, partition) {
     }
   } else if (event.book !== book) {
     return;
+  } else if (event.type === "BookChanged" && Object.keys(JSON.parse(event.settings).accounts ?? {}).length) {
+    console.error(`execute_orders.js invents fills, and ${book} has a real account; name a paper book`);
+    process.exit(1);
   } else if (event.type === "OrderRequested" && !ended.has(event.id) && !open.has(event.id)) {
     await place(event, partition);
   } else if (event.type === "CancelRequested" && open.has(event.order)) {
@@ -143,7 +146,7 @@ async function take(event, partition) {
 // Use a new consumer group at every start and commit no offsets: `fills` records what has been done.
 const reader = () => kafka.consumer({ groupId: `${namespace}execute-orders-${process.pid}-${Date.now()}` });
 
-async function readBack(name) {
+async function readBack(name, handle) {
   const admin = kafka.admin();
   await admin.connect();
   const left = new Map();
@@ -159,7 +162,7 @@ async function readBack(name) {
     consumer.on(consumer.events.CRASH, ({ payload }) => reject(payload.error));
     consumer.run({
       eachMessage: async ({ partition, message }) => {
-        remember(JSON.parse(message.value));
+        await handle(JSON.parse(message.value));
         if (BigInt(message.offset) + 1n >= left.get(partition)) left.delete(partition);
         if (!left.size) resolve();
       },
@@ -170,10 +173,11 @@ async function readBack(name) {
 
 async function main() {
   await producer.connect();
-  await readBack("fills");
+  await readBack("books", take);
+  await readBack("fills", remember);
   const consumer = reader();
   await consumer.connect();
-  await consumer.subscribe({ topics: [topic("orders"), topic("ticks")], fromBeginning: true });
+  await consumer.subscribe({ topics: ["books", "orders", "ticks"].map(topic), fromBeginning: true });
   consumer.on(consumer.events.CRASH, () => process.exit(1)); // the supervisor restarts it
   await consumer.run({ eachMessage: async ({ partition, message }) => take(JSON.parse(message.value), partition) });
 }

@@ -16,15 +16,20 @@ import pytest
 from msgspec.structs import force_setattr
 
 from quorum.cli.book.files import load_book
+from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
 from quorum.streams.conformance.player import Settings
 from quorum.streams.conformance.rules import judge
 from quorum.streams.conformance.script import play
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from tests.integration.session import ROOT, write_live_book
+from tests.integration.venues import as_desk
+from tests.patience import PATIENCE_S
+from tests.streams.accounts import REAL_BOOK
 
 QUORUM = [sys.executable, "-c", "from quorum.cli.main import run; run()"]
 FILLS_WHOLE = {"rest"}
@@ -69,6 +74,21 @@ def test_the_python_example_honors_the_contract(kafka: Kafka, book: Path) -> Non
 
 def test_the_node_example_honors_the_contract(kafka: Kafka, book: Path, tmp_path: Path) -> None:
     assert not_shown(kafka, book, ["node", str(_node_example(tmp_path)), "kit"]) == FILLS_WHOLE
+
+
+@pytest.mark.parametrize("language", ["python", "node"])
+def test_the_examples_refuse_a_book_with_a_real_account(kafka: Kafka, tmp_path: Path, language: str) -> None:
+    run = (
+        ["node", str(_node_example(tmp_path))] if language == "node" else [sys.executable, "examples/execute_orders.py"]
+    )
+    for kind in (BookChanged, OrderRequested):
+        as_desk(kafka, parse_book(REAL_BOOK), kind)
+    environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}
+    ended = subprocess.run(
+        [*run, "real"], cwd=ROOT, env=environment, capture_output=True, timeout=PATIENCE_S, check=False
+    )
+    assert (ended.returncode, b"real has a real account" in ended.stderr) == (1, True), ended.stderr
+    assert not list(read_back(kafka, "fills", partition_of("real"), 0))
 
 
 def _node_example(folder: Path) -> Path:

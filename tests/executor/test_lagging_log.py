@@ -41,7 +41,7 @@ def test_nothing_is_added_to_a_forgotten_stop(case: Case, is_order_lost: bool, i
     else:
         case.engine.cancel(*case.engine.open_orders())
     case.run(15)
-    assert (owned(case, BTC), case.stops(), len(case.engine.fills)) == (0, [], 2)
+    assert (owned(case, BTC), case.stops(), len(case.engine.fills)) == (Decimal(0), [], 2)
 
 
 def test_a_forgotten_exit_is_not_repeated(case: Case) -> None:
@@ -49,7 +49,7 @@ def test_a_forgotten_exit_is_not_repeated(case: Case) -> None:
     kept = len(case.fills)
     case.exit()
     forget(case, 3, kept)
-    assert (owned(case, BTC), len(case.engine.orders)) == (0, 3)
+    assert (owned(case, BTC), len(case.engine.orders)) == (Decimal(0), 3)
 
 
 def test_a_manual_order_does_not_hold_up_a_stop(case: Case) -> None:

@@ -7,7 +7,7 @@
     PositionPredicted ─▶ model ─ PositionWanted ─▶ strategy        (if that file has a @model)
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
-    ClockTicked ─▶ expiry ─ TradeProposed ─▶ risk                  (if the book trades futures)
+    ClockTicked ─▶ expiry                                          (has the strategy close or roll a future)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
     FundingPaid, PositionAdjusted ─▶ portfolio ─ PositionChanged
 

@@ -20,8 +20,9 @@ from quorum.agents.executor.state import (
     Difference,
     Line,
     State,
+    total,
 )
-from quorum.agents.rules.money import ZERO, plain
+from quorum.agents.rules.money import ZERO, floor_to_step, plain
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
 from quorum.schemas.events.placements import AccountReconciled
 from quorum.schemas.venue import Holdings
@@ -130,3 +131,9 @@ def _drift(state: State, balance: Decimal) -> Difference | None:
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
     advice = "Look for a transfer, interest or a charge at the venue. Change the book's `cash` if it should count."
     return Difference("balance", market.instrument, text, advice)
+
+
+def unprotected(line: Line) -> Decimal:
+    """Return the whole lots of a position for which no stop is known to rest, as after a trade by hand."""
+    resting = total(each.left for each in line.live.values() if each.order.role == "stop" and each.status == "open")
+    return plain(floor_to_step(max(abs(line.position) - resting, ZERO), line.market.lot_size))

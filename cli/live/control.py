@@ -88,6 +88,8 @@ def kill(
         if not sys.stdin.isatty():
             raise QuorumError("`kill` needs confirmation; without a terminal, add --yes")
         typer.confirm(f"Cancel all orders of {book} and close all its positions at the market?", abort=True, err=True)
+    if sys.stderr.isatty():
+        sys.stderr.write(f"waiting up to {wait_s:g} s for the executor; `quorum status` shows whether it runs\n")
     send(event, wait_s)
 
 

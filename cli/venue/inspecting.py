@@ -57,6 +57,8 @@ def reconcile(
 
     Example: quorum reconcile real.yaml
     """
+    from quorum.agents.executor.core import restore
+    from quorum.agents.executor.reconcile import unprotected
     from quorum.cli.book.files import load_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
@@ -72,7 +74,12 @@ def reconcile(
         raise BookError(reason)
     account = book.accounts[name]
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
-        differences, missed = compare(book.name, account, opened, history(kafka, book.name)[0], time.time_ns)
+        events, _ = history(kafka, book.name)
+        differences, missed = compare(book.name, account, opened, events, time.time_ns)
+        lines = restore(book.name, account, opened.markets(), [*events, *missed]).lines
+    for key, line in lines.items():
+        if quantity := unprotected(line):
+            sys.stdout.write(f"warning: no stop rests at the venue for {quantity:f} {key}\n")
     unbooked = list(filter(None, map(_unbooked, missed)))
     for difference in differences:
         sys.stdout.write(

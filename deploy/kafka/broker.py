@@ -6,6 +6,7 @@ on 127.0.0.1. Every jar must match its checksum in `jars.sha256`.
 
 from __future__ import annotations
 
+import argparse
 import fcntl
 import secrets
 import shutil
@@ -288,4 +289,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    argparse.ArgumentParser(description=main.__doc__).parse_args()
     sys.exit(main())

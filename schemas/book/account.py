@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from quorum.schemas.book.settings import Capital, Count, Holding, Section, within
 
@@ -46,7 +47,7 @@ class IbContract(Section, frozen=True, kw_only=True):
 class Account(Section, frozen=True, kw_only=True):
     """Where orders go, and the limits that the executor enforces whatever the desk requests. Exits always pass.
 
-    Amounts are in the book's currency. The executor reads them from its own file, never from a topic.
+    Amounts are in the book's currency. The executor reads them from its own file; a topic can only lower them.
     """
 
     kind: Literal["ccxt", "ib", "metatrader"] = "ccxt"
@@ -70,3 +71,8 @@ class Account(Section, frozen=True, kw_only=True):
     def name(self) -> str:
         """Identifies the account among those of all books: `binance`, `binance_savings`, `ib`."""
         return "_".join(filter(None, (self.exchange if self.kind == "ccxt" else self.kind, self.profile)))
+
+    def tightened(self, other: Account) -> Account:
+        """Return this account with the lower of both accounts' limits."""
+        limits = (name for name in self.__struct_fields__ if name.startswith("max_"))
+        return replace(self, **{name: min(getattr(self, name), getattr(other, name)) for name in limits})

@@ -154,7 +154,11 @@ accounts: {{}}  # real money, by venue (docs/venues.md); {{}}: paper
   #   max_orders_per_day: 20  # entries per UTC day
   #   max_daily_loss: 10  # since midnight UTC
   #   other_holdings: {{}}  # quantity that is not the book's, by instrument
-  #   contracts: {{}}  # for kind ib, by instrument: see docs/venue-notes.md
+  #   contracts:  # for kind ib, by instrument: see docs/venue-notes.md
+  #     SPY@ib:
+  #       type: stock  # or future, option, future_option, cfd
+  #       symbol: SPY  # IB's symbol
+  #       con_id: 0  # IB's number of the contract, if several match
 """
 _FOR_ANY_BOOK = {
     "asked_says": "models that vote",

@@ -116,10 +116,10 @@ class VenueExecutor:
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, time.time_ns)
         self._health.running(PART)
         with closing(Orders(self._kafka, book, fenced.orders_end)) as orders:
-            driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
+            self._follow_settings(driver)
             while not stopping.is_set():
                 if self._registry.refresh():
-                    driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
+                    self._follow_settings(driver)
                 if book in self._registry.retired:
                     log.info("exiting: the book has been retired", extra={"book": book})
                     stopping.set()
@@ -131,6 +131,13 @@ class VenueExecutor:
                     DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
                 turn(driver, orders)
         self._report(fenced, "stopped; only orders that rest at the venue protect its positions")
+
+    def _follow_settings(self, driver: Driver) -> None:
+        """Take from the running book what makes the executor more careful, and nothing else."""
+        driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
+        own = self._book.accounts[self._name]
+        running = next((each for each in self._registry.books if each.name == self._book.name), self._book)
+        driver.state.account = own.tightened(running.accounts.get(self._name, own))
 
     def _yield_to_successor(self) -> None:
         """Raise ReplacedError if another executor has reported since this one did.

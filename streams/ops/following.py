@@ -47,6 +47,7 @@ from quorum.streams.kafka.wire import (
     Position,
     position_of,
 )
+from quorum.streams.models.calls import offset_at
 from quorum.streams.ops.overview import Overview
 
 MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
@@ -182,16 +183,13 @@ class Follower:
         """Return the offset at which to begin each partition, and how far each shortened journal had come by then."""
         kafka, bounds = self._kafka, bounds_of(self._kafka, _PLACES)
         starts = {place: low for place, (low, _) in bounds.items()}
-        for place, (low, high) in bounds.items():
-            if place[0] in (PROGRESS, EXECUTORS, DEAD_LETTERS):
-                starts[place] = max(low, high - (MAX_NOTICES if place[0] == DEAD_LETTERS else MIN_OFFSETS))
         since_ms = max(0, time.time_ns() - self._history_ns) // NS_PER_MS
-        asked = [TopicPartition(kafka.name(topic), n, since_ms) for topic, n in _PLACES if topic in (JOURNAL, REQUESTS)]
-        for found in self._consumer.offsets_for_times(asked, TIMEOUT_S):
-            place = self._topics[found.topic], found.partition
-            low, high = bounds[place]
-            recent = high if found.offset < 0 else found.offset
-            starts[place] = max(low, high - MAX_OFFSETS, min(recent, high - MIN_OFFSETS))
+        for (topic, n), (low, high) in bounds.items():
+            if topic in (PROGRESS, DEAD_LETTERS, EXECUTORS):
+                starts[topic, n] = max(low, high - (MAX_NOTICES if topic == DEAD_LETTERS else MIN_OFFSETS))
+            elif topic in (JOURNAL, REQUESTS):
+                recent = offset_at(kafka, topic, n, since_ms) if high - low > MIN_OFFSETS else low
+                starts[topic, n] = max(low, high - MAX_OFFSETS, min(recent, high - MIN_OFFSETS))
         skipped = {}
         for n in (n for n in range(PARTITIONS) if starts[JOURNAL, n]):
             positions = (position_of(each.headers()) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))

@@ -87,6 +87,7 @@ def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kaf
         engine.trade_manually(SPOT.instrument, "buy", Decimal(1))
         differing = session.command("reconcile", str(session.path), "--url", session.url)
         assert (differing.returncode, "what to do" in differing.stdout) == (1, True)
+        assert "no stop rests at the venue for" in differing.stdout
         session.wait_until_processed(BOOK)
         assert session.command("export", "real", "--out", str(tmp_path / "run")).returncode == 0
         audit = session.command("audit", str(tmp_path / "run"))
@@ -185,6 +186,16 @@ def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: 
         as_desk(kafka, BOOK, BookRetired)
         wait_for(stopping.is_set)
     assert _fills(kafka) == ["buy", "sell"]
+
+
+def test_obeys_a_limit_that_the_running_book_has_lowered(kafka: Kafka, venue: DirectVenue) -> None:
+    _as_desk(kafka, with_account(BOOK, max_order_notional=1), BookChanged)
+    health = Health("test")
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, health).run):
+        wait_for(lambda: health.readyz()[0])
+        _as_desk(kafka, BOOK, OrderRequested)
+        wait_for(lambda: "max_order_notional of 1" in str(history(kafka, "real")[0]))
+    assert not venue.engine.orders
 
 
 def test_a_shadow_sends_and_writes_nothing(kafka: Kafka, venue: DirectVenue, caplog: pytest.LogCaptureFixture) -> None:

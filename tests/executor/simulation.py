@@ -168,10 +168,7 @@ class Session:
             self._wake_zombie()
         if self._strikes("resends", 0.02):
             world.orders += world.orders[-5:]
-        if world.desk.orders.state.schedules:
-            for key, quote in self.engine.quotes.items():
-                world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
-            world.tell(ClockTicked, "book")
+        self._advance_schedules()
         world.execute()
         if not self._strikes("lags", 0.5):
             world.journal()
@@ -180,6 +177,13 @@ class Session:
         if not self.has_outsiders:
             self._check_stops()
         self.clock.advance(1)
+
+    def _advance_schedules(self) -> None:
+        world = self.world
+        if world.desk.orders.state.schedules:
+            for key, quote in self.engine.quotes.items():
+                world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
+            world.tell(ClockTicked, "book")
 
     def _wake_zombie(self) -> None:
         (zombie, send), living = self.zombies.pop(0), self.world.driver

@@ -189,11 +189,11 @@ def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: 
 
 
 def test_obeys_a_limit_that_the_running_book_has_lowered(kafka: Kafka, venue: DirectVenue) -> None:
-    _as_desk(kafka, with_account(BOOK, max_order_notional=1), BookChanged)
+    as_desk(kafka, with_account(BOOK, max_order_notional=1), BookChanged)
     health = Health("test")
     with _running(VenueExecutor(kafka, BOOK, "test", venue, health).run):
         wait_for(lambda: health.readyz()[0])
-        _as_desk(kafka, BOOK, OrderRequested)
+        as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: "max_order_notional of 1" in str(history(kafka, "real")[0]))
     assert not venue.engine.orders
 

@@ -17,7 +17,17 @@ import msgspec
 from quorum.agents.agent import Handler
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.money import ZERO, add, magnitude, negative, plain
-from quorum.agents.rules.order import DONE, MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, TRANSITIONS, Levels, Order
+from quorum.agents.rules.order import (
+    DONE,
+    MAX_ATTEMPTS,
+    OTHER,
+    PROTECTIVE,
+    SIGN,
+    TOO_SMALL_ALONE,
+    TRANSITIONS,
+    Levels,
+    Order,
+)
 from quorum.agents.rules.sizing import limits_with
 from quorum.agents.working import WorkingOrders
 from quorum.schemas.base import Event
@@ -306,11 +316,21 @@ class Orders(WorkingOrders):
             return self._cancel_idle(event, index, held)
         if order.canceling or held * SIGN[order.side] >= ZERO or self._is_closed_child(order.protects):
             return []
+        if type(event) is OrderCanceled and event.reason == TOO_SMALL_ALONE and order.role in PROTECTIVE:
+            return self._close_together(event, order, magnitude(held))
         entry = self.known(order.protects)
         answers = self._close_again(event, order) if entry is None else self._protect(event, order.protects, entry)
         if not answers and order.role != "target":
             text = f"the {order.role} of {event.key} ended ({type(event).__name__}), and the position is still open"
             answers.append(self.emit(AlertRaised, event, event.key, severity="critical", text=text))
+        return answers
+
+    def _close_together(self, cause: Event, ended: Order, held: Decimal) -> list[Event]:
+        """Request one exit for a position whose lots are each below the venue's minimum, unless it has one."""
+        answers = self.cancel_entries(cause, f"its {ended.role} has triggered", ended.index, OTHER[ended.side])
+        exits = (each for each in self.state.working.values() if each.index == ended.index and each.role == "exit")
+        if all(each.quantity < add(each.filled, held) for each in exits):
+            answers += self._close_again(cause, ended)
         return answers
 
     def _close_again(self, cause: Event, ended: Order) -> list[Event]:

@@ -122,6 +122,13 @@ def apply(state: State, event: Event) -> None:
         state.strays.pop(getattr(event, "order", ""), None)
         return
     turn_day(state, event.observed_at)
+    pnl_before = state.pnl_today
+    _apply_to_line(state, line, event)
+    if event.occurred_at // NS_PER_DAY < state.day:  # booked late, as after an outage
+        state.pnl_today = pnl_before
+
+
+def _apply_to_line(state: State, line: Line, event: Event) -> None:
     match event:
         case OrderAccepted() if event.order in line.orders:
             line.orders[event.order].is_accepted = True

@@ -15,12 +15,15 @@ from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Difference, Line, Order, Placed, State, total
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick
-from quorum.agents.rules.order import PROTECTIVE, SIGN
+from quorum.agents.rules.order import PROTECTIVE, SIGN, TOO_SMALL_ALONE
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import OrderCanceled, OrderRejected, PositionAdjusted, Side
 
 MAX_SLICES = 3
-"""Number of orders at the venue that make up one stop. Binance allows five stop orders per spot market."""
+"""Number of orders at the venue that make up one stop while its entry is filling; one more may follow at its end.
+Binance allows five stop orders per spot market."""
+MIN_GROWTH = Decimal("0.1")
+"""A resting stop is taken down only for one that is larger by this share, since nothing protects it in between."""
 
 
 class Cover(NamedTuple):
@@ -62,12 +65,10 @@ def _direction(order: Order) -> int:
 
 def settle(state: State, line: Line) -> None:
     """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
-    for cover in covers(line):
+    active = covers(line)
+    for cover in active:
         _watch(state, line, cover)
-        order, quantity, _ = cover
-        if order.is_triggered and _is_dust(line, quantity) and not _may_trade(line, order.lot):
-            _write_off(state, line, order, quantity)
-            break  # the other covers are out of date
+    _settle_small_lots(state, line, active)
     for order in list(line.orders.values()):
         if order.role in PROTECTIVE:
             accept(state, order)
@@ -82,8 +83,10 @@ def _watch(state: State, line: Line, cover: Cover) -> None:
     price = line.price(order.request.side, state.now)
     is_due = order.role == "stop" and order.failures >= MAX_FAILURES
     if is_due:
-        text = f"the stop could not be placed ({order.last_reason}), so the position is being closed"
-        advice = "Check that the account may place stop orders, and that the position is closed."
+        held = abs(line.position)
+        part = "the position" if cover.quantity == held else f"{plain(cover.quantity)} of the {plain(held)} held"
+        text = f"{part} is being closed, because its stop could not be placed ({order.last_reason})"
+        advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
         report(state, Difference("stop", line.market.instrument, text, advice))
     if price is not None and has_passed(order, cover.trigger, price):
         if not order.passed_at:
@@ -95,6 +98,31 @@ def _watch(state: State, line: Line, cover: Cover) -> None:
     if is_due:
         order.is_triggered, order.failures, order.retry_at = True, 0, 0
         line.doubt()
+
+
+def _settle_small_lots(state: State, line: Line, active: list[Cover]) -> None:
+    """Deal with triggered lots that are below the venue's minimum, once no larger lot is left.
+
+    A stop may not trade more than its own entry, so closing several lots together takes an exit from the desk.
+    """
+    due = [cover.order for cover in active if cover.order.is_triggered]
+    if not due or not line.is_steady or _is_closing(line):
+        return
+    order = due[0]
+    held, lots = line.closable(order.request.side), {cover.order.lot: cover.quantity for cover in active}.values()
+    if any(_tradable(line, quantity) for quantity in (*lots, held - total(lots))):
+        return
+    if _tradable(line, held):
+        end(state, order, OrderCanceled, TOO_SMALL_ALONE)
+    elif line.market.kind == "spot":
+        if not line.live:  # an entry may still make the position sellable
+            _write_off(state, line, order, held)
+    elif not any(each.is_reported for each in due):
+        order.is_reported = True
+        least = plain(line.market.min_quantity)
+        text = f"the position of {plain(held)} has reached its {order.role}, but the venue's minimum order is {least}"
+        advice = "Close it at the venue now, if need be after adding to it; the book records those trades."
+        report(state, Difference("stop", line.market.instrument, text, advice))
 
 
 def _settle_exit(state: State, line: Line, order: Order) -> None:
@@ -111,8 +139,10 @@ def _settle_exit(state: State, line: Line, order: Order) -> None:
         end(state, order, OrderCanceled, "the rest is too small to trade" if held else "nothing is left to close")
 
 
-def _may_trade(line: Line, lot: str) -> bool:
-    return any(placed.order.lot == lot or placed.order.role == "exit" for placed in line.live.values())
+def _is_closing(line: Line) -> bool:
+    """Return whether there is an exit, or a stop or target at the venue."""
+    has_exit = any(order.role == "exit" for order in line.orders.values())
+    return has_exit or any(placed.order.role != "entry" for placed in line.live.values())
 
 
 def _is_dust(line: Line, quantity: Decimal) -> bool:
@@ -120,7 +150,7 @@ def _is_dust(line: Line, quantity: Decimal) -> bool:
 
 
 def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> None:
-    """Write off coins that should be sold and are below the venue's minimum."""
+    """Write off a whole position that should be sold and is below the venue's minimum."""
     name = derived_id(f"{order.request.id}/{plain(line.dust)}", "dust", 0)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
     write(state, PositionAdjusted, name, line.market.instrument, 0, **change)
@@ -138,7 +168,7 @@ def _tradable(line: Line, quantity: Decimal, price: Decimal | None = None) -> De
 
 def _rests(line: Line, cover: Cover) -> bool:
     resting = total(placed.left for placed in line.placed(cover.order) if placed.status in ("open", "ending"))
-    return bool(resting) and cover.quantity - resting < line.market.lot_size
+    return bool(resting) and not _tradable(line, max(cover.quantity - resting, ZERO), cover.trigger)
 
 
 def _awaits_entry(line: Line, order: Order) -> bool:
@@ -182,7 +212,7 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
             return placed.order, ZERO
     if line.has_unknown_closer:  # no stop makes room for an order that cannot be sent
         return None, ZERO
-    wanted = [(cover.order, cover.quantity) for cover in active if cover.order.is_triggered]
+    wanted = [(cover.order, _tradable(line, cover.quantity)) for cover in active if cover.order.is_triggered]
     for order in line.orders.values():
         if order.role == "exit" and order.is_wanted and not _awaits_entry(line, order):
             wanted.append((order, min(order.left, line.closable(order.request.side))))  # noqa: PERF401
@@ -229,9 +259,12 @@ def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
     lacking = floor_to_step(cover.quantity, line.market.lot_size) - total(placed.left for placed in slices)
     if not lacking:
         return
-    if lacking < ZERO or len(slices) >= MAX_SLICES or not _tradable(line, lacking, cover.trigger):
+    most = MAX_SLICES if stop.lot in line.orders else MAX_SLICES + 1
+    if lacking < ZERO or len(slices) >= most or not _tradable(line, lacking, cover.trigger):
         if slices and all(placed.is_steady for placed in slices):
-            yield Wish(Rank.CANCEL, min(slices, key=lambda placed: placed.left))
+            smallest = min(slices, key=lambda placed: placed.left)
+            if lacking < ZERO or lacking >= smallest.left * MIN_GROWTH:
+                yield Wish(Rank.CANCEL, smallest)
     elif lacking <= _free(line, stop.request.side):
         drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
         for target, quantity, trigger in active if line.market.has_oco and not stop.failures else ():

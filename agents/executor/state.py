@@ -54,6 +54,8 @@ class Order(Struct, eq=False):
     retry_at: int = 0
     passed_at: int = 0
     """Since when the price has been beyond the trigger; 0 if it is not."""
+    is_reported: bool = False
+    """Whether the operator has been told that its position is too small to close."""
 
     @property
     def left(self) -> Decimal:

@@ -44,6 +44,8 @@ acceptance after a fill, or a fill that crossed a cancel. Any other pair is an e
 DONE: tuple[Status, ...] = ("filled", "canceled", "rejected", "expired")
 PROTECTIVE: tuple[OrderRole, ...] = ("stop", "target")
 """Roles of resting orders. Orders in the other roles are meant to change the position now."""
+TOO_SMALL_ALONE = "too small to trade alone"
+"""An executor cancels a triggered stop or target with this reason to have the whole position closed in one order."""
 MAX_ATTEMPTS = 3
 """Maximum number of requests for an exit, a stop or a target that the venue ends while the position is still open."""
 SIGN: dict[Side, int] = {"buy": 1, "sell": -1}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from decimal import Decimal
 
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import (
     OrderAccepted,
@@ -28,15 +29,31 @@ def owned(world: World, key: str) -> Decimal:
     return world.engine.position(key) - world.account.other_holdings.get(key, ZERO) + dust
 
 
-def is_protected(world: World, key: str) -> bool:
-    """Return whether stops cover all of a position but dust, or a market order is already closing it."""
+def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
+    """Return whether stops cover a position up to a size, except what may be watched, or it is being closed."""
     held, market = owned(world, key), world.engine.markets[key]
     side = "sell" if held > 0 else "buy"
     closing = [o for o in world.engine.resting.values() if (o.placement.instrument, o.placement.side) == (key, side)]
     if any(order.placement.order_type == "market" or order.triggered for order in closing):
         return True
-    bare = abs(held) - sum(order.left for order in closing if order.placement.order_type == "stop")
-    return bare < market.lot_size or (market.kind == "spot" and _is_dust(world, key, bare))
+    bare = min(abs(held), up_to) - sum(order.left for order in closing if order.placement.order_type == "stop")
+    if any(o.placement.instrument == key and o.placement.side != side for o in world.engine.resting.values()):
+        bare -= abs(held) / 30  # a tenth of the smallest of three stops, while the entry is filling
+    return bare < market.lot_size or (market.kind == "spot" and _is_dust(world, key, bare / _lots(world, key)))
+
+
+def _lots(world: World, key: str) -> int:
+    """Return the number of entries that have filled since a spot position was last flat, at least 1."""
+    held, entries = ZERO, set()
+    for event in world.fills:
+        if event.key == key and isinstance(event, OrderFilled | PositionAdjusted):
+            side = getattr(event, "side", "")
+            held += -event.quantity if side == "sell" else event.quantity
+            if side == "buy":
+                entries.add(event.order)
+            elif not held:
+                entries.clear()
+    return max(len(entries), 1)
 
 
 def _is_dust(world: World, key: str, quantity: Decimal) -> bool:
@@ -109,6 +126,8 @@ def _check_accounts(world: World) -> None:
         assert portfolio.quantity(index) == owned(world, key), f"positions differ in {key}"
     for event in world.written(PositionAdjusted):
         assert event.reason == "fee" or _is_dust(world, event.key, -event.quantity), "more than dust was written off"
+    for change in world.written(PositionChanged):
+        assert change.reason != "dust" or not change.quantity, "a part of a position was written off"
     rates = {engine.markets[world.key].quote: Decimal(1), engine.fee_in: engine.fee_price}
     gained = sum((engine.account.balances.get(c, ZERO) - world.opening.get(c, ZERO)) * rates[c] for c in rates)
     gained -= sum(position.cost for position in engine.account.positions.values())

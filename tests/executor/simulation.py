@@ -20,7 +20,7 @@ from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.testvenue.faults import FAULTS, Call, Fault, Faults
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
-from quorum.schemas.events.control import ClockTicked, KillSwitchPulled
+from quorum.schemas.events.control import BookPaused, ClockTicked, KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementChanged
@@ -83,11 +83,13 @@ class Session:
         self.world = World(self.engine, venue, self.clock.advance, account, strategy=strategy, execution=execution)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
         self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
+        self.has_tiny_fills = self.is_thin and random.random() < 0.4
         self.is_stormy = False
         self.zombies: list[tuple[Driver, Callable[[], object]]] = []
         self.counts: Counter[str] = Counter()
         self.troubled_at = 0
-        self.bare_since: dict[str, int] = {}
+        self.bare: dict[str, list[tuple[int, Decimal]]] = {}
+        """Times at which a position had a size that its stops have not covered since."""
         self.longest_s = {"calm": 0.0, "recovery": 0.0, "any": 0.0}
 
     def run(self) -> None:
@@ -105,6 +107,8 @@ class Session:
         world.journal()
         for _ in range(RECOVERY_BOUND_S + 2):
             self._pass_a_second()
+        if self.has_tiny_fills and not self.has_outsiders:
+            self._crash()
         world.tell(KillSwitchPulled, "book", operator="ann")
         world.run(10)
         world.run(80, 10)
@@ -116,6 +120,15 @@ class Session:
         lost = sum(event.status == "lost" for event in world.written(PlacementChanged))
         self.counts.update(orders=len(self.engine.orders), fills=len(world.written(OrderFilled)), lost=lost)
         self.counts.update(faults=self.wire.struck.total())
+
+    def _crash(self) -> None:
+        """Check that a fall through every stop closes long positions, however small their lots are."""
+        self.world.tell(BookPaused, "book", operator="ann")
+        self.world.run(5)
+        for key, quote in self.engine.quotes.items():
+            self.engine.set_price(key, quote.bid - 20, quote.ask - 20)
+        self.world.run(30)
+        assert all(owned(self.world, key) <= 0 for key in self.world.markets), "a position is open beyond its stop"
 
     def _set_weather(self, *, is_stormy: bool) -> None:
         outside: tuple[Fault, ...] = () if self.has_outsiders else ("liquidation", "manual_trade")
@@ -137,9 +150,10 @@ class Session:
 
     def _move(self) -> None:
         random = self.random
+        most = random.choice((5, 20, 60)) if self.has_tiny_fills else 900  # the minimum order is about 50 lots
         for key, quote in self.engine.quotes.items():
             bid = quote.bid + CENT * random.randint(-15, 15) * (10 if random.random() < 0.03 else 1)
-            depth = Decimal(random.randint(1, 900)) / 1000 if self.is_thin else None
+            depth = Decimal(random.randint(1, most)) / 1000 if self.is_thin else None
             self.engine.set_price(key, bid, bid + CENT, depth)
             if random.random() < 0.02 and self.is_stormy:
                 self.engine.pay_funding(key, Decimal(random.randint(-9, 9)) / 10_000)
@@ -198,9 +212,9 @@ class Session:
     def _check_stops(self) -> None:
         now = self.clock.now
         for key in self.world.markets:
-            since = self.bare_since.pop(key, now)
-            if not is_protected(self.world, key):
-                self.bare_since[key] = since
+            sizes = [*self.bare.get(key, ()), (now, abs(owned(self.world, key)))]
+            since = sizes[0][0]
+            self.bare[key] = [(at, size) for at, size in sizes if not is_protected(self.world, key, size)]
             is_calm = since - self.troubled_at > RECOVERY_BOUND_S * NS_PER_S
             bare_s = (now - max(since, self.troubled_at)) / NS_PER_S
             assert bare_s <= (CALM_BOUND_S if is_calm else RECOVERY_BOUND_S), f"{key} has had no stop for {bare_s} s"

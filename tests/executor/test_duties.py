@@ -215,6 +215,24 @@ def test_limits_survive_a_restart_and_let_exits_pass(limit: str, value: Any) -> 
     assert case.held() == 2
 
 
+@pytest.mark.parametrize("price", [89, 150])
+def test_a_trade_that_is_booked_days_later_does_not_count_for_todays_loss(price: int) -> None:
+    case = Case("spot with OCO", max_daily_loss=10)
+    case.exit("target", role="target", order_type="take_profit", trigger_price=D(150), protects="entry")
+    case.long().driver = None
+    case.move(price)
+    case.advance(3 * 86_400)
+    case.restart()
+    case.move(100)
+    case.order("second")
+    assert case.last("second") == "OrderFilled"
+    case.move(94)
+    case.exit()
+    case.restart()
+    case.order("third")
+    assert "max_daily_loss" in case.last("third")
+
+
 def test_an_order_declared_lost_is_booked_and_protected_if_it_fills() -> None:
     case = Case()
     case.faults.inject("delayed", "place", seconds=40)

@@ -20,6 +20,7 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "funding is ignored": lambda p: p.setattr(trades, "on_funding", lambda *_: None),
     "stops are only watched": lambda p: p.setattr(protection, "_rest", lambda *_: ()),
     "an exit does not wait for the stops": lambda p: p.setattr(protection, "_has_room", lambda *_: True),
+    "small lots are left alone": lambda p: p.setattr(protection, "_settle_small_lots", lambda *_: None),
     "nobody is fenced": lambda p: p.setattr(Topics, "is_fenced", False),
 }
 

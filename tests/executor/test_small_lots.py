@@ -1,0 +1,152 @@
+"""Fills near the venue's minimum order, which is 5 USDT or 0.0001 BTC here, through the real desk."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.connectors.testvenue.direct import DirectVenue
+from quorum.connectors.testvenue.engine import Engine
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.execution import OrderCanceled, OrderRequested, PositionAdjusted
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.venue import OrderReport, Placement, Refusal
+from tests.agents.builders import BTC
+from tests.executor.invariants import check_agreement
+from tests.executor.world import ACCOUNT, Clock, World, market_of
+
+D = Decimal
+
+
+class Case(World):
+    def __init__(self, kind: str = "spot", style: str = "", fee_in: str = "quote", lot: str = "0.00001") -> None:
+        clock = Clock()
+        market = market_of(kind, lot_size=D(lot), min_quantity=D(0 if "spot" in kind else "0.0001"))
+        engine = Engine([market], {"USDT": D(10_000)}, clock, fee_in=fee_in)
+        engine.set_price(BTC, D(50_000), D("50000.01"))
+        execution = {"style": style, "steps": 8, "interval_s": 5} if style else {}
+        account = replace(ACCOUNT, max_daily_loss=D(1))
+        super().__init__(engine, DirectVenue(engine), clock.advance, account, execution=execution)
+        self.run(3)
+
+    def buy(self, quantity: str = "0.016", **terms: Any) -> Case:
+        self.want("long", max_quantity=D(quantity), stop_price=49_000.0, **terms)
+        self.move(50_000, 3)
+        return self
+
+    def move(self, price: int, seconds: int = 30) -> None:
+        self.engine.set_price(BTC, D(price), price + D("0.01"))
+        for _ in range(seconds):
+            self.tell(TradeTicked, BTC, price=float(price), size=1.0)
+            self.tell(ClockTicked, "book")
+            self.run(1)
+
+    def fill(self, quantity: str) -> None:
+        (entry,) = (order for order in self.engine.open_orders() if order.placement.side == "buy")
+        self.engine.fill(entry, D(quantity))
+
+    def chase(self, *quantities: str) -> None:
+        self.buy(target_price=51_000.0)
+        for step, quantity in enumerate(quantities, 1):
+            self.fill(quantity)
+            self.move(50_000 + 5 * step, 5)
+        self.move(50_050, 45)
+
+    def stops(self) -> list[str]:
+        return [order.status for order in self.engine.orders.values() if order.placement.order_type == "stop"]
+
+    def dust(self) -> list[Decimal]:
+        return [-event.quantity for event in self.written(PositionAdjusted) if event.reason == "dust"]
+
+
+@pytest.mark.parametrize("kind", ["spot", "spot with OCO", "perpetual"])
+@pytest.mark.parametrize("price", [48_900, 51_100])
+@pytest.mark.parametrize("first", ["0.00009", "0.005"])
+def test_small_lots_are_sold_together_at_their_stop_or_target(kind: str, price: int, first: str) -> None:
+    case = Case(kind, "chase")
+    case.chase(first, *["0.00009"] * 4)
+    case.move(price)
+    assert (case.engine.position(BTC), case.dust(), case.desk.orders.state.working) == (D(0), [], {})
+    assert [order.role for order in case.written(OrderRequested)].count("exit") == 1
+    check_agreement(case)
+
+
+def test_small_lots_are_sold_if_the_executor_dies_while_it_asks_for_the_exit() -> None:
+    case = Case(style="chase")
+    case.chase("0.00009", "0.00009")
+    case.dies_after = lambda event: isinstance(event, OrderCanceled)
+    case.move(48_900)
+    assert case.driver is None
+    case.dies_after = lambda _: False
+    case.restart()
+    case.move(48_900)
+    assert (case.engine.position(BTC), case.dust()) == (D(0), [])
+
+
+def test_slices_that_would_be_unsellable_at_their_stop_are_not_bought() -> None:
+    case = Case(style="twap", fee_in="received").buy("0.00088")
+    case.move(50_000)
+    assert not case.engine.orders
+
+
+def test_what_the_stops_of_slices_leave_is_written_off_only_as_a_whole() -> None:
+    case = Case(style="twap", fee_in="received").buy("0.0016")
+    case.move(50_000, 45)
+    case.move(48_900)
+    assert case.dust() == [case.engine.position(BTC)]
+    check_agreement(case)
+
+
+def test_tiny_fills_leave_a_large_stop_alone_until_they_can_have_their_own() -> None:
+    case = Case().buy(limit_price=49_990.0)
+    for quantity, stops in (("0.01", 1), ("0.00002", 1), ("0.00002", 1), ("0.00008", 2)):
+        case.fill(quantity)
+        case.run(11)
+        assert case.stops() == ["open"] * stops
+
+
+def test_a_small_fill_after_three_large_ones_gets_its_stop_when_the_entry_ends() -> None:
+    case = Case().buy("0.0154", limit_price=49_990.0)
+    for quantity, stops in (("0.005", 1), ("0.005", 2), ("0.005", 3), ("0.0002", 3), ("0.0002", 4)):
+        case.fill(quantity)
+        case.run(11)
+        assert case.stops() == ["open"] * stops
+
+
+def test_a_perpetual_that_is_too_small_to_close_halts_the_book_at_its_stop() -> None:
+    case = Case("perpetual", "chase")
+    case.chase("0.00009")
+    case.move(48_900)
+    (found,) = case.written(DifferenceFound)
+    assert found.text == "the position of 0.00009 has reached its stop, but the venue's minimum order is 0.0001"
+    assert (case.desk.breakers.halts(0), case.dust()) == ("invariant", [])
+
+
+def test_the_alert_about_a_refused_stop_says_how_much_is_closed() -> None:
+    case = Case(style="twap")
+    place = case.venue.place
+
+    def capped(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        is_sixth = placements[0].order_type == "stop" and len(case.stops()) == 5
+        return Refusal(kind="invalid", reason="too many") if is_sixth else place(placements)
+
+    vars(case.venue)["place"] = capped
+    case.buy().move(50_000, 60)
+    assert case.written(DifferenceFound)[0].text.startswith("0.002 of the 0.012 held is being closed")
+    assert case.engine.position(BTC) == D("0.01")
+
+
+@pytest.mark.parametrize(
+    ("fee_in", "lot", "trips"), [("received", "0.00001", 2), ("received", "0.0000002", 12), ("quote", "0.00001", 12)]
+)
+def test_round_trips_that_the_first_live_days_loss_limit_allows(fee_in: str, lot: str, trips: int) -> None:
+    case = Case(fee_in=fee_in, lot=lot)
+    for _ in range(12):
+        case.buy("0.00016").want("flat")
+        case.run(5)
+    assert len(case.engine.fills) == 2 * trips

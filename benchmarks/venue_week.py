@@ -15,13 +15,13 @@ from collections import Counter, deque
 from collections.abc import Sequence
 from contextlib import closing
 from decimal import Decimal
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
 from quorum.agents.pipeline import Desk
 from quorum.connectors.testvenue.faults import FAULTS, ONLY_ON, Fault
-from quorum.connectors.testvenue.server import serve
+from quorum.connectors.testvenue.server import Dialect, serve
 from quorum.connectors.testvenue.simulation import Simulation
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
 from quorum.connectors.venues.credentials import Credentials
@@ -116,7 +116,7 @@ class Week:
 
     def run(self, hours: int) -> None:
         """Trade, restarting the executor from its log now and then, and let it catch up at the end."""
-        book, dialect = self.desk.book, self.simulation.dialect
+        book, dialect = self.desk.book, cast("Dialect", self.simulation.dialect)
         adapter = BinanceVenue if self.market.kind == "spot" else BinanceFuturesVenue
         keys, account = Credentials(dialect.key, dialect.secret), book.accounts[self.exchange]
         with serve(dialect.answer) as url, closing(adapter(account, book.instruments, keys, url, self.clock)) as venue:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from decimal import Decimal
 
+from quorum.agents.executor.state import total
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import (
@@ -129,6 +130,6 @@ def _check_accounts(world: World) -> None:
     for change in world.written(PositionChanged):
         assert change.reason != "dust" or not change.quantity, "a part of a position was written off"
     rates = {engine.markets[world.key].quote: Decimal(1), engine.fee_in: engine.fee_price}
-    gained = sum((engine.account.balances.get(c, ZERO) - world.opening.get(c, ZERO)) * rates[c] for c in rates)
-    gained -= sum(position.cost for position in engine.account.positions.values())
+    gained = total((engine.account.balances.get(c, ZERO) - world.opening.get(c, ZERO)) * rates[c] for c in rates)
+    gained -= total(position.cost for position in engine.account.positions.values())
     assert portfolio.state.cash - PLENTY == gained, f"cash differs: {portfolio.state.cash - PLENTY}, {gained}"

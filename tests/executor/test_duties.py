@@ -102,7 +102,7 @@ def test_a_target_cancels_the_rest_of_its_entry(kind: str) -> None:
     case.move(99, "1")
     assert len(case.stops()) == (2 if "OCO" in kind else 1)
     case.move(110)
-    assert (case.held(), case.engine.resting, case.last()) == (0, {}, "OrderCanceled its target has triggered")
+    assert (case.held(), case.engine.resting, case.last()) == (Decimal(0), {}, "OrderCanceled its target has triggered")
 
 
 @every_kind
@@ -113,7 +113,7 @@ def test_each_entry_keeps_its_own_stop_and_the_desk_can_replace_one(kind: str) -
     case.stop("raised", 92)
     case.orders.append(CancelRequested(**case.envelope("cancel"), instrument=BTC, order="stop", reason="moved"))
     case.move(94)
-    assert (case.held(), case.stops(), case.last("stop")) == (2, [(2, 92)], "OrderCanceled moved")
+    assert (case.held(), case.stops(), case.last("stop")) == (Decimal(2), [(2, 92)], "OrderCanceled moved")
 
 
 @every_kind
@@ -122,7 +122,7 @@ def test_an_exit_never_reverses_and_the_stop_covers_what_it_leaves(kind: str) ->
     case.exit("half", quantity=D(1))
     assert (case.stops(), case.last("stop")) == ([(1, 90)], "OrderAccepted")
     case.exit(quantity=D(5))
-    assert (case.held(), case.stops()) == (0, [])
+    assert (case.held(), case.stops()) == (Decimal(0), [])
 
 
 def test_an_exit_notices_a_manual_close_where_the_venue_has_no_reduce_only() -> None:
@@ -130,7 +130,7 @@ def test_an_exit_notices_a_manual_close_where_the_venue_has_no_reduce_only() -> 
     case.engine.trade_manually(BTC, "sell", D(2))
     case.exit()
     case.run(8)
-    assert (case.held(), case.stops()) == (0, [])
+    assert (case.held(), case.stops()) == (Decimal(0), [])
 
 
 @every_kind
@@ -138,7 +138,7 @@ def test_a_position_whose_stop_is_refused_is_closed(kind: str) -> None:
     case = Case(kind)
     case.refuse("stop")
     case.long().run(5)
-    assert (case.held(), case.last("stop"), case.differences()) == (0, "OrderFilled", ["stop"])
+    assert (case.held(), case.last("stop"), case.differences()) == (Decimal(0), "OrderFilled", ["stop"])
 
 
 def test_the_stop_returns_after_a_refused_exit() -> None:
@@ -154,14 +154,14 @@ def test_a_stop_that_the_venue_leaves_resting_beyond_its_trigger_is_replaced_by_
     case = Case().long()
     case.engine.quotes[BTC] = replace(case.engine.quotes[BTC], bid=D(80))
     case.run(22)
-    assert (case.held(), case.stops()) == (0, [])
+    assert (case.held(), case.stops()) == (Decimal(0), [])
 
 
 def test_an_empty_order_book_triggers_nothing() -> None:
     case = Case().long()
     case.engine.quotes[BTC] = replace(case.engine.quotes[BTC], bid=D(0))
     case.run(60)
-    assert (case.held(), case.stops()) == (2, [(2, 90)])
+    assert (case.held(), case.stops()) == (Decimal(2), [(2, 90)])
 
 
 @pytest.mark.parametrize(
@@ -240,7 +240,7 @@ def test_an_order_declared_lost_is_booked_and_protected_if_it_fills() -> None:
     case.run(30)
     assert not case.desk.orders.state.working
     case.run(60)
-    assert (case.desk.portfolio.quantity(0), case.stops()) == (2, [(2, 90)])
+    assert (case.desk.portfolio.quantity(0), case.stops()) == (Decimal(2), [(2, 90)])
 
 
 def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
@@ -262,7 +262,7 @@ def test_an_unknown_order_blocks_entries_but_neither_stops_nor_exits() -> None:
     case.restart()
     case.order("second")
     case.run(11)
-    assert (case.differences(), case.held(), case.stops()) == (["order"], 2, [(2, 90)])
+    assert (case.differences(), case.held(), case.stops()) == (["order"], Decimal(2), [(2, 90)])
     case.exit()
     assert not case.held()
 
@@ -348,5 +348,5 @@ def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: py
     case.run(2)
     assert case.driver
     state, line = case.driver.state, case.driver.state.lines[BTC]
-    assert max(map(len, (state.seen, line.past, line.booked, line.lots, line.orders))) <= 8
+    assert max(len(state.seen), len(line.past), len(line.booked), len(line.lots), len(line.orders)) <= 8
     assert len(case.engine.fills) == len(case.written(OrderFilled)) == 40

@@ -61,7 +61,7 @@ def assert_long(world: World) -> None:
 
 
 def assert_flat(world: World) -> None:
-    assert (owned(world, world.key), world.engine.resting, world.desk.orders.state.working) == (0, {}, {})
+    assert (owned(world, world.key), world.engine.resting, world.desk.orders.state.working) == (Decimal(0), {}, {})
 
 
 def close(world: World) -> None:

@@ -36,7 +36,7 @@ MAX_CALLS_AT_ONCE = 200
 
 def market_of(kind: str, base: str = "BTC", **changes: Any) -> Market:
     rules = {"lot_size": Decimal("0.001"), "tick_size": Decimal("0.01"), "min_notional": Decimal(5), "in_flight_s": 5}
-    fields = rules | {"maker_bps": Decimal(2), "taker_bps": Decimal(10)} | KINDS[kind] | changes
+    fields: dict[str, Any] = rules | {"maker_bps": Decimal(2), "taker_bps": Decimal(10)} | KINDS[kind] | changes
     return Market(instrument=f"{base}/USDT@x", base=base, quote="USDT", **fields)
 
 

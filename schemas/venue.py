@@ -26,6 +26,8 @@ class Market(Record, frozen=True, kw_only=True):
     lot_size: Decimal
     tick_size: Decimal
     min_quantity: Decimal = Decimal(0)
+    max_quantity: Decimal = Decimal(0)
+    """Of a market order; 0 if there is no limit."""
     min_notional: Decimal = Decimal(0)
     multiplier: Decimal = Decimal(1)
     maker_bps: Decimal | None = None

@@ -47,6 +47,10 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     if order is None or _must_wait(state, line, order):
         return
     request = order.request
+    for key, other in state.lines.items():
+        if other.position and state.now - other.quoted_at > 2 * POLL_NS:  # its loss counts towards the day's
+            yield Wish(Rank.ENTER, ReadQuote(key), order.arrival)
+            return
     price = line.price(request.side, state.now)
     if price is None:
         yield Wish(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
@@ -135,6 +139,8 @@ def _breach(state: State, line: Line, order: Order, quantity: Decimal, unit: Dec
         return "the position on the other side is still open"
     if quantity < market.min_quantity or quantity * unit < market.min_notional:
         return f"the venue's minimum is a quantity of {market.min_quantity} and a notional of {market.min_notional}"
+    if market.max_quantity and held + quantity > market.max_quantity:
+        return f"the position could not be closed: the venue's largest market order is {plain(market.max_quantity)}"
     if _is_unsellable(line, order, quantity, unit):
         return "at its stop, the position would be below the venue's minimum and could not be sold; use larger orders"
     open_loss = total(

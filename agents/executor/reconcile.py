@@ -13,6 +13,7 @@ from quorum.agents.executor.ledger import margined_cost, report, write
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades
 from quorum.agents.executor.state import (
     MAX_FAILURES,
+    MAX_UNPLACED,
     OVERLAP_NS,
     POLL_NS,
     RECONCILE_NS,
@@ -111,6 +112,11 @@ def _stuck(state: State, line: Line) -> Iterator[Difference]:
         if order.is_triggered and order.failures >= MAX_FAILURES and line.position:
             text = f"the venue refuses to close the position for its {order.role}"
             yield Difference("stop", key, text, "Close the position at the venue now; the book records that trade.")
+        elif (
+            order.unplaced >= MAX_UNPLACED and line.position and (order.is_triggered or order.role in ("stop", "exit"))
+        ):
+            advice = "Protect or close the position at the venue now, and check that the account may still trade."
+            yield Difference("stop", key, f"the venue answers, but does not take the {order.role}", advice)
 
 
 def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:

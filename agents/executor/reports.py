@@ -38,6 +38,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         placed.find_at = min(state.again_at(placed.changed_at), deadline + 1)
     else:
         placed.order.failures += placed.status == "sent" and placed.order.role == "stop"
+        placed.order.unplaced += placed.status == "sent"
         signal(state, placed, "absent", reason="the venue does not know the order")
         placed.find_at = NEVER
         _recount(state, line)
@@ -89,6 +90,8 @@ def _see(state: State, line: Line, placed: Placed, listed: OrderReport) -> None:
         _refuse(state, line, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue"))
         return
     accept(state, placed.order, listed.venue_order)
+    if placed.status == "sent":
+        placed.order.unplaced = 0
     if listed.filled > max(placed.reported, placed.booked):
         line.doubt()
     placed.reported = max(placed.reported, listed.filled)
@@ -113,6 +116,7 @@ def _refuse(state: State, line: Line, placed: Placed, refusal: Refusal) -> None:
     order = placed.order
     signal(state, placed, "refusal", reason=refusal.reason)
     if refusal.kind in ("busy", "late") or order.is_ended:
+        order.unplaced += 1
         return
     if order.role == "entry":
         end(state, order, OrderRejected, refusal.reason)

@@ -30,6 +30,7 @@ OVERLAP_NS = 5 * NS_PER_MIN
 """Each read of a ledger starts this long before the last one, for late entries and clock skew."""
 MAX_FAILURES = 3
 """Number of failed placements in a row after which an order is given up, or a stop closes its position."""
+MAX_UNPLACED = 5
 NEVER = (1 << 63) - 1
 
 
@@ -51,6 +52,8 @@ class Order(Struct, eq=False):
     """Whether a stop or target now closes at market. Set ahead of the log when the executor sees the trigger."""
 
     failures: int = 0
+    unplaced: int = 0
+    """Placements in a row that were lost, or refused for now. They are repeated, but a person must learn of it."""
     retry_at: int = 0
     passed_at: int = 0
     """Since when the price has been beyond the trigger; 0 if it is not."""

@@ -136,7 +136,7 @@ def _book_coin_fee(state: State, line: Line, trade: TradeReport) -> None:
 def _horizon(line: Line) -> int:
     """Return a time well before that from which any ledger is still read."""
     until = min(line.trades_until, line.funding_until) if line.market.kind == "perpetual" else line.trades_until
-    return until - 12 * OVERLAP_NS
+    return until - 24 * OVERLAP_NS  # MetaTrader's old trades seem an hour younger when summer time ends
 
 
 def _event_id(state: State, line: Line, kind: str, number: str) -> str:

@@ -121,6 +121,7 @@ def _leg(name: str, placement: Placement) -> Row:
 class BinanceFuturesVenue(_Binance):
     """A USD-M futures account in one-way mode: `exchange: binanceusdm`."""
 
+    HAS_DERIVATIVES = True
     OPTIONS: ClassVar[Mapping[str, object]] = {"fetchCurrencies": False, "defaultType": "swap"}
 
     def _access(self) -> Access:
@@ -133,6 +134,11 @@ class BinanceFuturesVenue(_Binance):
 
     def _market(self, instrument: str, listing: Row) -> Market:
         return replace(super()._market(instrument, listing), has_stops=True, in_flight_s=IN_FLIGHT_S)
+
+    def prepare(self) -> None:
+        with self._connected():
+            for instrument in self._instruments.values():
+                self._prepare(instrument)
 
     def _prepare(self, instrument: Instrument) -> None:
         """Change only what differs: Binance refuses to set the margin mode while a stop rests."""

@@ -89,6 +89,11 @@ class Client:
         finally:
             self._placing = ()
 
+    @property
+    def has_sent(self) -> bool:
+        """Whether the last `placing` block sent its order."""
+        return bool(self._statuses)
+
     def refusal(self, error: Exception) -> Refusal | None:
         """Return the refusal that an error within `placing` proves, or None if the order may exist."""
         if self._statuses and not self._was_refused(error):

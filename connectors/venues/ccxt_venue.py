@@ -54,6 +54,8 @@ class CcxtVenue:
     """ccxt's `options`."""
     REFUSALS: ClassVar[Mapping[str, str]] = {}
     """Kind of refusal by a part of the exchange's message, where ccxt's class of error is too coarse."""
+    HAS_DERIVATIVES: ClassVar[bool] = False
+    """They need a named adapter, because ccxt unifies neither margin modes nor the sign of funding."""
     BURST_S: ClassVar[float] = 0.0
     """Seconds' worth of the rate limit that may be used at once."""
 
@@ -77,6 +79,8 @@ class CcxtVenue:
         self._opening_price = lru_cache(maxsize=1024)(self._fetch_opening_price)
         if not is_spot and any(instrument.kind == "spot" for instrument in instruments):
             raise VenueError(f"{account.exchange}: spot and derivatives have separate wallets; use an account for each")
+        if not (is_spot or self.HAS_DERIVATIVES):
+            raise VenueError(f"{account.exchange}: only spot is supported here; trade perpetuals at binanceusdm")
         if not self._can_find():
             raise VenueError(
                 f"{account.exchange}: ccxt cannot look up its orders and trades by client id, so a lost response could"
@@ -93,10 +97,7 @@ class CcxtVenue:
             return [self._with_fees(market) for market in self._markets.values()]
 
     def prepare(self) -> None:
-        with self._connected():
-            for instrument in self._instruments.values():
-                if instrument.kind != "spot":
-                    self._prepare(instrument)
+        """Do nothing: spot has no leverage to set."""
 
     def quote(self, instrument: str) -> Quote:
         with self._connected():
@@ -115,7 +116,8 @@ class CcxtVenue:
                 return self._place(placements)
             except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything
                 failure, refusal = self._failure(error), self._client.refusal(error)
-        if refusal is None:
+        # ccxt files some exchanges' timeouts under InvalidOrder, so only a named adapter trusts that.
+        if refusal is None or (type(self) is CcxtVenue and refusal.kind == "invalid" and self._client.has_sent):
             raise failure
         kinds = (kind for words, kind in self.REFUSALS.items() if words in refusal.reason)
         return replace(refusal, kind=next(kinds, refusal.kind))
@@ -232,6 +234,7 @@ class CcxtVenue:
             lot_size=exact(listing["precision"]["amount"]),
             tick_size=exact(listing["precision"]["price"]),
             min_quantity=exact(listing["limits"]["amount"]["min"] or 0),
+            max_quantity=exact((listing["limits"].get("market") or {}).get("max") or 0),
             min_notional=exact(listing["limits"]["cost"]["min"] or 0),
             multiplier=exact(listing["contractSize"] or 1),
             has_stops=False,
@@ -244,13 +247,6 @@ class CcxtVenue:
             fees = self.exchange.fetch_trading_fee(self._symbol(market.instrument))
             return replace(market, maker_bps=exact(fees["maker"]) * 10_000, taker_bps=exact(fees["taker"]) * 10_000)
         return market
-
-    def _prepare(self, instrument: Instrument) -> None:
-        symbol = self._symbol(instrument.id)
-        with suppress(ccxt.NoChange):
-            self.exchange.set_margin_mode(instrument.margin_mode, symbol, {"leverage": instrument.leverage})
-        with suppress(ccxt.NoChange):
-            self.exchange.set_leverage(instrument.leverage, symbol)
 
     def _quote(self, instrument: str) -> Quote:
         book = self.exchange.fetch_order_book(self._symbol(instrument))

@@ -99,7 +99,7 @@ class IbVenue:
                 kind="future" if details.contract.secType == "FUT" else "margin",
                 base=details.contract.symbol,
                 quote=details.contract.currency,
-                lot_size=_decimal(details.sizeIncrement or 1),
+                lot_size=_decimal(max(details.sizeIncrement, 1)),  # TWS lists fractions, but its API refuses them
                 tick_size=_decimal(details.minTick),
                 min_quantity=_decimal(details.minSize),
                 multiplier=_decimal(details.contract.multiplier or 1),

@@ -18,6 +18,7 @@ from quorum.connectors.testvenue.server import Response
 from quorum.connectors.venues import ccxt_binance
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.connectors.venues.credentials import Credentials
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from tests.connectors.venues.rig import Rig, account_at
 from tests.connectors.venues.rigs import RIGS
@@ -217,3 +218,8 @@ def test_unsuitable_exchanges_are_refused(exchange: str, words: str) -> None:
 @pytest.mark.parametrize("exchange", ["okx", "bybit"])
 def test_other_exchanges_open_by_id(exchange: str) -> None:
     assert isinstance(CcxtVenue(account_at(exchange), [], Credentials()).exchange, getattr(ccxt, exchange))
+
+
+def test_the_general_adapter_refuses_derivatives() -> None:
+    with pytest.raises(VenueError, match="only spot"):
+        CcxtVenue(account_at("okx"), [Instrument(id="BTC/USDT:USDT@okx", kind="perpetual")], Credentials())

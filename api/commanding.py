@@ -100,6 +100,8 @@ class Commander:
         try:
             return await asyncio.wrap_future(self._threads.submit(work))
         except (KafkaError, KafkaException) as error:
+            if str(error).startswith(commands.NOT_SENT):
+                raise
             raise KafkaError(f"{error}; if the command reached Kafka, it will still take effect") from None
         finally:
             self._waiting["operate" in caller.scopes] -= 1

@@ -152,3 +152,19 @@ venue:                                          # the simulated exchange
   fees: {}                                      # maker_bps and taker_bps of venues that charge others, by name
 
 operators: {}                                   # who may command the book: name and public key (quorum control key)
+
+accounts: {}                                    # real money, by venue (docs/venues.md); {}: paper
+  # binance:
+  #   kind: ccxt                                # or ib, metatrader
+  #   exchange: binance                         # ccxt's id of the exchange
+  #   profile: ""                               # tells several accounts at one exchange apart
+  #   max_order_notional: 100                   # the executor's own limits; exits always pass
+  #   max_position_notional: 100                # per instrument
+  #   max_orders_per_day: 20                    # entries per UTC day
+  #   max_daily_loss: 10                        # since midnight UTC
+  #   other_holdings: {}                        # quantity that is not the book's, by instrument
+  #   contracts:                                # for kind ib, by instrument: see docs/venue-notes.md
+  #     SPY@ib:
+  #       type: stock                           # or future, option, future_option, cfd
+  #       symbol: SPY                           # IB's symbol
+  #       con_id: 0                             # IB's number of the contract, if several match

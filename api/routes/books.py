@@ -36,7 +36,11 @@ def _in_topics(*topics: str) -> tuple[type[Event], ...]:
 
 _VETTING = decisions.NewsVetted, decisions.NewsFlagged, decisions.NewsDiscarded
 GROUPS: dict[Group, tuple[type[Event], ...]] = {
-    "decisions": (*_in_topics("control", "proposals", "risk-decisions", "alerts", "books"), execution.OrderFilled),
+    "decisions": (
+        *_in_topics("control", "proposals", "risk-decisions", "alerts", "books"),
+        execution.OrderFilled,
+        execution.FundingPaid,
+    ),
     "orders": (*_in_topics("orders", "fills"), accounting.PositionChanged),
     "votes": tuple(kind for kind in _in_topics("verdicts", "signals") if kind not in _VETTING),
     "texts": (*_in_topics("tweets", "news"), *_VETTING),

@@ -240,8 +240,8 @@ def _effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
         return
     for path, old, new in found:
         yield f"  {path}: {_shown(old)} -> {_shown(new)}"
-    if before.accounts != after.accounts:
-        yield "  a running executor obeys lower limits; for any other change of an account, restart it with this file"
+    if after.accounts and (before.accounts, before.instruments) != (after.accounts, after.instruments):
+        yield "  a running executor obeys lower limits; for other changes of accounts or instruments, restart it"
     try:
         host = present_state(kafka, before.name, after.code)
     except BookError as error:

@@ -15,6 +15,7 @@ from quorum.agents.rules.margin import Holding, liquidation_price
 from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract, to_cent
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.replay.timeline.market import Market
+from quorum.replay.timeline.resting import Placed, resting, track
 from quorum.replay.timeline.state import (
     BookState,
     InstrumentState,
@@ -28,6 +29,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations, verdicts
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.events.predictions import PredictionExpired
 
 
@@ -48,6 +50,7 @@ class Projection:
         """The last entry that filled and its first price, by instrument."""
         self._orders: dict[str, WorkingOrder] = {}
         self._schedules: dict[str, decisions.TradeApproved] = {}
+        self._placements: dict[str, Placed] | None = None
         self._breakers: dict[tuple[str, str], decisions.BreakerTripped] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -131,7 +134,7 @@ class Projection:
             max_price_age_ns=int(self._limits.get("max_price_age_s", book.risk.max_price_age_s) * NS_PER_S),
             changed_limits=self._limits,
             instruments=[self._instrument(each.id, seq) for each in book.instruments],
-            orders=[replace(each, level=self._level(each.order)) for each in self._orders.values()],
+            orders=[self._completed(each) for each in self._orders.values()],
             breakers=list(self._breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
             schedules=list(self._schedules.values()),
@@ -191,9 +194,11 @@ class Projection:
         cost = multiply(self._units(instrument.id), held.average_price)
         return Holding(instrument, held.quantity, cost, exact(price) if price else held.average_price)
 
-    def _level(self, order: execution.OrderRequested) -> Decimal | None:
+    def _completed(self, working: WorkingOrder) -> WorkingOrder:
+        order = working.order
         entry, price = self._entry_prices.get(order.instrument, ("", None))
-        return level_of(order, price if entry == order.protects else None)
+        at_venue = None if self._placements is None else resting(self._placements, order.id)
+        return replace(working, level=level_of(order, price if entry == order.protects else None), resting=at_venue)
 
     # Settings and commands
 
@@ -309,7 +314,13 @@ class Projection:
         if working := self._orders.get(event.order):
             self._orders[event.order] = replace(working, is_canceling=True)
 
+    def on_placement(self, event: PlacementStarted | PlacementChanged) -> None:
+        self._placements = self._placements or {}
+        track(self._placements, event)
+
     def on_order_answered(self, event: execution.OrderAnswer) -> None:
+        if self._placements and isinstance(event, execution.OrderFilled):
+            track(self._placements, event)
         working = self._orders.get(event.order)
         if working is None:
             return
@@ -375,6 +386,7 @@ _HANDLERS: dict[type[Event], Callable[[Projection, Any], None]] = {
     execution.OrderRequested: Projection.on_order_requested,
     execution.CancelRequested: Projection.on_cancel_requested,
     **dict.fromkeys(get_args(execution.OrderAnswer), Projection.on_order_answered),
+    **dict.fromkeys((PlacementStarted, PlacementChanged), Projection.on_placement),
     accounting.PositionChanged: Projection.on_position_changed,
     accounting.EquityMarked: Projection.on_equity_marked,
 }

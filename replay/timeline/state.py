@@ -34,6 +34,8 @@ class WorkingOrder(msgspec.Struct, frozen=True, kw_only=True):
     is_canceling: bool = False
     level: Decimal | None = None
     """Its limit or trigger price. A trigger given as a distance has none until the entry fills."""
+    resting: Decimal | None = None
+    """Quantity that is confirmed to rest at a real venue. Null in a backtest, on paper, or with your own executor."""
 
 
 class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):

@@ -118,7 +118,7 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
 
 
 def _is_manual(timeline: Timeline, change: Event | None) -> bool:
-    order = timeline.get(change.order) if isinstance(change, PositionChanged) else None
+    order = timeline.get(change.order) if isinstance(change, PositionChanged | OrderRejected) else None
     approval = timeline.get(order.approval) if isinstance(order, OrderRequested) else None
     return isinstance(approval, TradeApproved) and bool(approval.request)
 
@@ -175,7 +175,8 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
         return
     if isinstance(last, OrderRejected):
         if order.role == "entry" and last.observed_at > retried_by:
-            yield _shown_by("venue", last, "The book waits an hour before it tries again.")
+            manual = "A manual trade is not tried again. " if _is_manual(timeline, last) else ""
+            yield _shown_by("venue", last, f"{manual}The strategy may wait up to an hour before its next entry.")
     elif (order.protects or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
         until = "the rule turns" if is_advisory else "the next vote"
         closed = f"The {order.role} closed the last position at {moment(last.observed_at)} UTC."

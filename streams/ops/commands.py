@@ -41,6 +41,7 @@ from quorum.streams.ops.overview import NEWEST, Watcher
 
 E = TypeVar("E", bound=Event)
 POLL_S = 0.2
+NOT_SENT = "the command was not sent"
 MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 offsets, searched for the answer to a command."""
 PORTFOLIO = TOPIC_OF[PositionChanged]
@@ -61,7 +62,7 @@ def command(kafka: Kafka, unsigned: Command, wait_s: float, *, sign: bool = True
     try:
         bounds = bounds_of(kafka, [(JOURNAL, partition), (DEAD_LETTERS, 0)])
     except KafkaError as error:
-        raise KafkaError(f"the command was not sent; try again: {error}") from None
+        raise KafkaError(f"{NOT_SENT}; try again: {error}") from None
     publisher = Publisher(kafka)
     publisher.send(event)
     publisher.confirm()

@@ -32,6 +32,7 @@ from quorum.schemas.events.operations import (
     ProcessingFailed,
     RecordRefused,
 )
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import TIMEOUT_S, entries_of, read_back, read_own
@@ -61,6 +62,7 @@ POLL_S = 0.02
 Place = tuple[str, int]
 _READ = (JOURNAL, PROGRESS, EXECUTORS, DEAD_LETTERS, *DERIVED_TOPICS)
 _PLACES = [(topic.name, n) for topic in TOPICS if topic.name in _READ for n in range(topic.partitions)]
+_PLACED_BY_TIME = OrderAnswer | PlacementStarted | PlacementChanged
 _WINDOW = (
     "Prices, texts and verdicts before {} UTC were not loaded (see --history). The highest equity before then is taken"
     " from the marks, so the breaker may measure a slightly deeper drawdown."
@@ -242,7 +244,8 @@ def _positioned(inputs: list[Event], outputs: list[Event], last: int) -> Iterato
     for event in inputs:
         if result := results.get(event.id):
             yield replace(event, book=result.book, seq=result.seq, observed_at=result.observed_at)
-        elif isinstance(event, OrderAnswer) and not isinstance(event, OrderFilled) and event.order in by_id:
+        elif outputs and isinstance(event, _PLACED_BY_TIME) and not isinstance(event, OrderFilled):
             before = outputs[max(0, bisect_right(outputs, event.observed_at, key=attrgetter("observed_at")) - 1)]
-            before = max(before, by_id[event.order], key=attrgetter("seq"))
+            if isinstance(event, OrderAnswer):
+                before = max(before, by_id.get(event.order, before), key=attrgetter("seq"))
             yield replace(event, seq=min(before.seq + 1, last), observed_at=before.observed_at)

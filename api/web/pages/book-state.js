@@ -35,13 +35,17 @@ function position(held, orders) {
       }),
     }),
     orders.length > 0 && table(`Working orders in ${held.instrument}`, orders, {
-      Order: ({ order, is_accepted, is_canceling }) => [
+      Order: ({ order, is_accepted, is_canceling, resting }) => [
         whyLink(order, format.words(order.role)), " ",
         is_canceling ? badge("canceling") : !is_accepted && badge("requested"),
+        isOpen && order.protects && resting === "0" &&
+          badge("not at the venue", order.role === "stop" ? "bad" : "warn"),
       ],
       Side: ({ order }) => side(order.side),
-      Quantity: ({ order, filled }) =>
-        [format.exact(order.quantity), filled > 0 && caption(format.exact(filled), " filled")],
+      Quantity: ({ order, filled, resting }) => [
+        order.protects && resting > 0 ? format.exact(resting) : [order.protects && "≤ ", format.exact(order.quantity)],
+        filled > 0 && caption(format.exact(filled), " filled"),
+      ],
       Price: ({ order, level }) => (order.order_type === "market" ? "market" : format.price(level)),
     }),
   );

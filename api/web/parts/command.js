@@ -48,7 +48,7 @@ function ask(command, book, target, subject) {
       patch(outcome, isDone ? done : alarm("Not done yet. ", receipt.detail));
     } catch (error) {
       const isRefused = error.status >= 400 && error.status < 500;
-      patch(outcome, alarm(isRefused ? "Not done. " : "The command may or may not have arrived. ", error.message));
+      patch(outcome, alarm(isRefused ? "Not done. " : "Not confirmed; if urgent, act at the venue. ", error.message));
     }
     if (isDone) {
       send.remove();

@@ -10,9 +10,9 @@ import { whyLink } from "./events.js";
 
 const TONES = { running: "good", paused: "warn", retired: "plain" };
 const OUT_OF_DATE = {
-  "no venue": "The executor is missing or cut off: orders, even a kill, may not reach the venue. See quorum status.",
+  "no venue": "The executor is missing or reports a problem, so orders may not reach the venue. See quorum status.",
   behind: "The desk is behind its journal, so these figures are out of date.",
-  "no worker": "No worker is running this book. These figures are out of date, and commands have to wait for one.",
+  "no worker": "No worker is running this book, or Kafka is down. These figures are out of date, and commands wait.",
   stopped: "The book has stopped after an error, and no longer manages its positions.",
 };
 

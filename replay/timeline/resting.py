@@ -1,0 +1,36 @@
+"""What rests at a real venue, by its executor's records. The desk's working orders only say what should rest there."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import NamedTuple
+
+from quorum.agents.executor.life import DONE
+from quorum.agents.executor.state import total
+from quorum.agents.rules.money import plain, subtract
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
+
+
+class Placed(NamedTuple):
+    """One order at the venue, placed for the book's order `order`."""
+
+    order: str
+    left: Decimal
+    is_open: bool = False
+
+
+def track(placements: dict[str, Placed], event: PlacementStarted | PlacementChanged | OrderFilled) -> None:
+    """Apply an executor's event to the unfinished placements."""
+    if isinstance(event, PlacementStarted):
+        placements[event.id] = Placed(event.order, event.quantity)
+    elif isinstance(event, OrderFilled):
+        if placed := placements.get(event.cause):
+            placements[event.cause] = placed._replace(left=subtract(placed.left, event.quantity))
+    elif (placed := placements.pop(event.placement, None)) and event.status not in DONE:
+        placements[event.placement] = placed._replace(is_open=event.status == "open")
+
+
+def resting(placements: dict[str, Placed], order: str) -> Decimal:
+    """Return the quantity of one of the book's orders that the venue has confirmed as open."""
+    return plain(total(each.left for each in placements.values() if each.order == order and each.is_open))

@@ -24,8 +24,8 @@ from quorum.schemas.errors import KafkaError, QuorumError
 EXIT_CODES = """
 
 Exit codes: 0 success; 1 a check failed (a log diverged, a schema is out of date); 2 bad input, or a file that cannot be
-read or written; 3 the cluster did not answer; 4 an agent failed and the book stopped; 130 interrupted. A run that ends
-early leaves a readable log.
+read or written; 3 the cluster did not answer; 4 an agent failed and the book stopped; 8 another executor has taken
+over; 130 interrupted. A run that ends early leaves a readable log.
 """
 
 app = typer.Typer(

@@ -114,13 +114,9 @@ def _walk(
 
 def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
     """Yield the direct causes of an event, or the id of one that is not in the log."""
-    if isinstance(event, accounting.PositionChanged):
-        yield timeline.get(event.cause, ("fills",)) or event.cause
-    elif isinstance(event, execution.OrderCanceled):
-        requests = timeline.up_to(event.seq, MAX_SEARCHED, (execution.CancelRequested,))
-        yield from (each for each in requests if each.order == event.order)
+    yield from _at_venue(timeline, event)
     for field, topics in _REFERENCES.items():
-        if id := getattr(event, field, ""):
+        if (id := getattr(event, field, "")) and not id.startswith("external/"):
             yield timeline.get(id, topics) or id
     if isinstance(event, _NAMES_A_TEXT) and event.text:
         yield timeline.get(event.text, _TEXTS) or event.text
@@ -132,6 +128,17 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
         yield from _cited(timeline, event)
     if TOPIC_OF[type(event)] in DERIVED_TOPICS and (answered := timeline.at(event.seq, event.cause)):
         yield answered  # the clock is no cause worth showing, and is not found
+
+
+def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
+    """Yield the fill behind a position, the request behind a cancel, or the rate behind a payment."""
+    if isinstance(event, accounting.PositionChanged):
+        yield timeline.get(event.cause, ("fills",)) or event.cause
+    elif isinstance(event, execution.OrderCanceled):
+        requests = timeline.up_to(event.seq, MAX_SEARCHED, (execution.CancelRequested,))
+        yield from (each for each in requests if each.order == event.order)
+    elif isinstance(event, execution.FundingPaid) and (rate := timeline.get(event.cause, ("funding",))):
+        yield rate
 
 
 def _cited(timeline: Timeline, request: verdicts.VerdictRequested) -> Iterator[Event | str]:

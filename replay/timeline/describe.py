@@ -107,6 +107,13 @@ def _order(e: execution.OrderRequested) -> str:
     return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}"
 
 
+def _fill(e: execution.OrderFilled) -> str:
+    trade = f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {price(e.fee)}"
+    if forced := execution.forced_by(e.order):
+        return f"{trade}: a {forced} by the venue"
+    return f"{trade}: not an order of the book" if e.order.startswith("external/") else trade
+
+
 def _position(e: accounting.PositionChanged) -> str:
     held = f"{'long' if e.quantity > 0 else 'short'} {abs(e.quantity):f} at {price(e.average_price)}"
     realised = f"; realized {signed(e.realised_pnl)} before fees" if e.realised_pnl else ""
@@ -149,9 +156,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.BreakerTripped: _breaker,
     decisions.BreakerReset: lambda e: f"The {_words(e.rule)} breaker was reset ({_words(e.reason)})",
     execution.OrderRequested: _order,
-    execution.OrderFilled: lambda e: (
-        f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {price(e.fee)}"
-    ),
+    execution.OrderFilled: _fill,
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
     execution.FundingPaid: lambda e: (
         f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))} of funding on {e.key}"

@@ -201,6 +201,7 @@ def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentState)
         needs = (
             f"The book enters at the next bar that closes with {fast} {'above' if signal.action == 'BUY' else 'below'}"
         )
-        return _shown_by("rule", signal, f"{needs} {slow}.", "features.ema_slow")
+        veto = "That vetoes the other side. " if book.strategy.mode == "advisory" else ""
+        return _shown_by("rule", signal, f"{veto}{needs} {slow}.", "features.ema_slow")
     needs = f"{fast} {'above or below' if instrument.shortable else 'above'} {slow}"
     return Obstacle("rule", f"The book enters at the next bar that closes with {needs}.", setting="features.ema_slow")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from quorum.replay.timeline.causes import chain_of
 from quorum.replay.timeline.reading import add_events
 from quorum.replay.timeline.timeline import Timeline
 from quorum.replay.timeline.why_not import why_not
@@ -14,6 +16,7 @@ from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.control import BookPaused, ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeRejected
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import TweetPosted
 from tests.agents.builders import BTC, bar
@@ -75,3 +78,11 @@ def test_a_tweet_cannot_stand_in_for_a_decision_by_taking_its_id() -> None:
     timeline = timeline_of(replace(event(TweetPosted, author="eve", text="hi"), id=vote("BUY").id), vote("BUY"))
     assert isinstance(timeline.get(vote("BUY").id), ConsensusReached)
     assert isinstance(timeline.at(2, vote("BUY").id), TweetPosted)
+
+
+def test_a_liquidation_is_named_and_lacks_no_order() -> None:
+    amounts = dict.fromkeys(("quantity", "price", "fee", "leaves_quantity"), Decimal(1))
+    timeline = timeline_of(event(OrderFilled, order="external/liquidation/1", side="sell", **amounts))
+    chain = chain_of(timeline, timeline.events[0])
+    assert chain.causes[0].sentence.endswith("a liquidation by the venue")
+    assert not chain.missing

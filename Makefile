@@ -76,7 +76,8 @@ kafka-jars: ## Fetch the jars listed in deploy/kafka/pom.xml and record their ch
 .PHONY: lock
 lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
 	@$(COMPILE) pyproject.toml $(EXTRAS) --output-file requirements/runtime.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
+	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --group dev --constraints requirements/runtime.lock \
+	    --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --group crosscheck --constraints requirements/dev.lock \
 	    --output-file requirements/crosscheck.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
@@ -85,8 +86,8 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	    --output-file requirements/local.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
 
-# All but `local`, which is large and has its own lock.
-EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra postgres --extra ib
+# All but `local`, which is large and has its own lock, and `postgres`, whose LGPL driver stays out of the image.
+EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv-lock/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \

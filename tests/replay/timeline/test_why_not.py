@@ -81,7 +81,7 @@ def test_a_tweet_cannot_stand_in_for_a_decision_by_taking_its_id() -> None:
 
 
 def test_a_liquidation_is_named_and_lacks_no_order() -> None:
-    amounts = dict.fromkeys(("quantity", "price", "fee", "leaves_quantity"), Decimal(1))
+    amounts: dict[str, Any] = dict.fromkeys(("quantity", "price", "fee", "leaves_quantity"), Decimal(1))
     timeline = timeline_of(event(OrderFilled, order="external/liquidation/1", side="sell", **amounts))
     chain = chain_of(timeline, timeline.events[0])
     assert chain.causes[0].sentence.endswith("a liquidation by the venue")

@@ -44,7 +44,8 @@ MIN_GATHER_S, MAX_GATHER_S = 0.01, 0.1
 """Minimum and maximum time to gather records for one transaction, in seconds.
 
 Within these bounds it equals the duration of the last transaction. Transactions then take at most half the time,
-however many sequencers share a machine.
+however many sequencers share a machine. The minimum applies per book that got inputs in the last transaction, because
+desk and executor pay for each book in each journal record, however few entries it has.
 """
 SAVE_S = 60.0
 """Maximum time between writes of the input positions, in seconds. With a book, clock entries write them each second."""
@@ -199,8 +200,10 @@ class Sequencer:
         now = self._clock()
         latest = NEVER if self._clock.is_ahead else self._latest()
         lines: list[bytes] = []
+        before = dict(self._journal.seqs)
         for record in records:
             self._process(record, now, latest, lines)
+        busy_books = len(self._journal.seqs.items() - before.items())
         if self._is_current(inputs, records, now) and now >= self._next_tick:
             for book in self._start_times:
                 self._append(self._journal.clock(book, now), book, now, lines)
@@ -208,7 +211,7 @@ class Sequencer:
             self._meter.lags(inputs.ends(), self._journal.offsets)
         self._meter.processed(record.topic for record in records)
         if lines or self._letters or time.monotonic() > self._written_s + SAVE_S:
-            self._write(lines)
+            self._write(lines, busy_books)
 
     def _is_current(self, inputs: Inputs, records: Sequence[Record], now: int) -> bool:
         """Return whether no records from before `now` are left on the inputs.
@@ -275,11 +278,11 @@ class Sequencer:
         found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
         lines.append(self._journal.entry(found, book))
 
-    def _write(self, lines: list[bytes]) -> None:
+    def _write(self, lines: list[bytes], busy_books: int) -> None:
         began_s = time.monotonic()
         self._journal.write(lines, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
-        self._gather_s = min(max(self._written_s - began_s, MIN_GATHER_S), MAX_GATHER_S)
+        self._gather_s = min(max(self._written_s - began_s, MIN_GATHER_S * max(busy_books, 1)), MAX_GATHER_S)
         self.entries += len(lines)
         self.refused += len(self._letters)
         self._meter.wrote(self._journal.seqs, self._letters)

@@ -229,7 +229,8 @@ def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
 
 def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
-    if line.market.has_reduce_only and quantity == line.closable(side):  # whichever comes second finds nothing
+    closes_all = quantity == line.closable(side) and all(p.order.role != "entry" for p in line.live.values())
+    if line.market.has_reduce_only and closes_all:  # whichever comes second finds nothing
         return not any(placed.reported > placed.booked for placed in line.live.values() if placed.order is closer)
     if any(p.order.role in PROTECTIVE and _displaces(line, closer, p.order) for p in line.live.values()):
         return False

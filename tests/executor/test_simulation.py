@@ -51,3 +51,7 @@ def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.Monke
     with pytest.raises(AssertionError):  # noqa: PT012
         for seed in range(300):
             Session(seed).run()
+
+
+def test_a_stop_does_not_close_the_lot_of_a_slice_that_filled_unseen() -> None:
+    Session(3727).run()

@@ -223,3 +223,18 @@ def test_other_exchanges_open_by_id(exchange: str) -> None:
 def test_the_general_adapter_refuses_derivatives() -> None:
     with pytest.raises(VenueError, match="only spot"):
         CcxtVenue(account_at("okx"), [Instrument(id="BTC/USDT:USDT@okx", kind="perpetual")], Credentials())
+
+
+def test_the_general_adapter_does_not_take_an_invalid_order_for_refused_once_it_was_sent() -> None:
+    with RIGS["any-ccxt"]() as rig:
+        exchange = adapter(rig).exchange
+        create = exchange.create_order
+
+        def time_out(*arguments: object) -> None:
+            create(*arguments)
+            raise ccxt.InvalidOrder("Order creation timeout")  # as for Bybit's 170146
+
+        exchange.create_order = time_out
+        with pytest.raises(VenueError, match="timeout"):
+            rig.venue.place([rig.order()])
+        assert rig.engine.fills

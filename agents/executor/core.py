@@ -14,9 +14,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
+from quorum.agents.agent import NEVER
 from quorum.agents.executor import entries, ledger, protection, reconcile, reports, trades
 from quorum.agents.executor import messages as m
-from quorum.agents.executor.state import NEVER, OVERLAP_NS, POLL_NS, SEND_WITHIN_NS, Backoff, Line, Order, Placed, State
+from quorum.agents.executor.state import OVERLAP_NS, POLL_NS, SEND_WITHIN_NS, Backoff, Line, Order, Placed, State
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import CONTEXT, plain
 from quorum.schemas.base import NS_PER_S, Event, derived_id

@@ -8,9 +8,9 @@ from decimal import Decimal
 from quorum.agents.executor.ledger import end
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.protection import has_passed
-from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, Line, Order, State, total
+from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, Line, Order, State
 from quorum.agents.executor.wishes import Draft, Rank, Wish
-from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent
+from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent, total
 from quorum.agents.rules.order import SIGN
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 

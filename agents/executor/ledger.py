@@ -10,9 +10,9 @@ from typing import Any
 
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import Difference, Line, Lot, Order, Placed, State, total
+from quorum.agents.executor.state import Difference, Line, Lot, Order, Placed, State
 from quorum.agents.portfolio import Position, change_position
-from quorum.agents.rules.money import ZERO, plain
+from quorum.agents.rules.money import ZERO, plain, total
 from quorum.agents.rules.order import PROTECTIVE, SIGN
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.execution import (
@@ -50,7 +50,7 @@ def write(state: State, kind: type[Event], event_id: str, key: str, at: int = 0,
 
 
 def accept(state: State, order: Order, venue_order: str = "") -> None:
-    """Tell the desk that an order is working, unless it has been answered."""
+    """Emit `OrderAccepted`, unless the order has been answered."""
     if not (order.is_accepted or order.is_ended):
         name, key = order.request.id, order.request.instrument
         write(state, OrderAccepted, f"{name}/accepted", key, cause=name, order=name, venue_order=venue_order)

@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from quorum.agents.executor.ledger import accept, end, report, write
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Difference, Line, Order, Placed, State, total
+from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Difference, Line, Order, Placed, State
 from quorum.agents.executor.wishes import Draft, Rank, Wish
-from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick
+from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick, total
 from quorum.agents.rules.order import PROTECTIVE, SIGN, TOO_SMALL_ALONE
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import OrderCanceled, OrderRejected, PositionAdjusted, Side

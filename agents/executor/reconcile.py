@@ -21,9 +21,8 @@ from quorum.agents.executor.state import (
     Difference,
     Line,
     State,
-    total,
 )
-from quorum.agents.rules.money import ZERO, floor_to_step, plain
+from quorum.agents.rules.money import ZERO, floor_to_step, plain, total
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
 from quorum.schemas.events.placements import AccountReconciled
 from quorum.schemas.venue import Holdings

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from quorum.agents.agent import NEVER
 from quorum.agents.executor.ledger import accept, end, signal
-from quorum.agents.executor.state import NEVER, POLL_NS, Difference, Line, Order, Placed, State
+from quorum.agents.executor.state import POLL_NS, Difference, Line, Order, Placed, State
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal

@@ -6,14 +6,12 @@ timers and what the venue last said. A restart loses these, and their defaults m
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from decimal import Decimal
-from functools import reduce
 
 from msgspec import Struct, field
 
 from quorum.agents.executor.messages import Command
-from quorum.agents.rules.money import ZERO, add
+from quorum.agents.rules.money import ZERO
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.events.execution import OrderRequested, OrderRole, Side
@@ -31,7 +29,6 @@ OVERLAP_NS = 5 * NS_PER_MIN
 MAX_FAILURES = 3
 """Number of failed placements in a row after which an order is given up, or a stop closes its position."""
 MAX_UNPLACED = 5
-NEVER = (1 << 63) - 1
 
 
 class Order(Struct, eq=False):
@@ -259,8 +256,3 @@ class State(Struct):
     def again_at(self, since: int) -> int:
         """Return when to ask again about something that has been pending since a time: soon at first, then rarely."""
         return self.now + min(max((self.now - since) // 2, NS_PER_S // 2), POLL_NS)
-
-
-def total(amounts: Iterable[Decimal]) -> Decimal:
-    """Return the exact sum."""
-    return reduce(add, amounts, ZERO)

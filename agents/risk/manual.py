@@ -67,7 +67,7 @@ class Manual(Agent[ManualState]):
         return handlers
 
     def adapt(self, before: Book) -> None:
-        """Give manual positions to the strategy if no request could close them any more."""
+        """Return manual positions to the strategy if no request could close them any more."""
         if not self.book.risk.manual_trades:
             for instrument in list(self.state.trades):
                 self._end(instrument)
@@ -158,7 +158,7 @@ class Manual(Agent[ManualState]):
         return ()
 
     def on_trade_progressed(self, event: Event) -> Iterable[Event]:
-        """Give an instrument back once its manual trade has neither a position nor a working entry or exit."""
+        """End a manual trade once it has neither a position nor a working entry or exit."""
         for instrument, (_, side) in list(self.state.trades.items()):
             k = self.index_of[instrument]
             if not any(self._orders.under_way(k)) and not (side and self._orders.open_on(k, side)):

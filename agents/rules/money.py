@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from decimal import ROUND_DOWN, ROUND_HALF_EVEN, Context, Decimal
+from functools import reduce
 
 from msgspec.json import encode
 
@@ -68,3 +70,8 @@ def percent_of(value: Decimal, percent: Decimal) -> Decimal:
 def moved_by_bps(value: Decimal, bps: float) -> Decimal:
     """Return a value raised by so many basis points, or lowered if they are negative."""
     return add(value, percent_of(value, divide(exact(bps), _HUNDRED)))
+
+
+def total(amounts: Iterable[Decimal]) -> Decimal:
+    """Return the exact sum."""
+    return reduce(add, amounts, ZERO)

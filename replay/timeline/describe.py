@@ -1,4 +1,4 @@
-"""Describes any event in one sentence. Sentences may quote outside text, so whoever shows them must escape them."""
+"""Describes any event in one sentence. Sentences may quote outside text, so callers must escape them."""
 
 from __future__ import annotations
 

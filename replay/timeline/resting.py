@@ -6,8 +6,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from quorum.agents.executor.life import DONE
-from quorum.agents.executor.state import total
-from quorum.agents.rules.money import plain, subtract
+from quorum.agents.rules.money import plain, subtract, total
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 

@@ -107,7 +107,7 @@ class World:
         self.restart()
 
     def tell(self, kind: type[Event], key: str, age_ns: int = 0, **fields: Any) -> None:
-        """Give the desk an input."""
+        """Apply an input to the desk."""
         self._seq += 1
         at = self.engine.clock() - age_ns
         self._decide(kind(id=f"input-{self._seq}", key=key, occurred_at=at, observed_at=at, **fields))

@@ -70,7 +70,7 @@ def commands(kafka: Kafka) -> list[tuple[type[control.Command], str]]:
 
 
 def assert_accessible_now(page: Page) -> None:
-    """Check a live page. It is told that it is hidden, so that it does not change while axe reads it."""
+    """Check a live page. The page is marked as hidden, so that it does not change while axe reads it."""
     page.evaluate("Object.defineProperty(document, 'hidden', { value: true, configurable: true }), 0")
     page.evaluate("import(new URL('lib/route.js', document.querySelector('[type=module]').src)).then(x => x.refresh())")
     assert_accessible(page)

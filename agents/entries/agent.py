@@ -20,7 +20,8 @@ from quorum.agents.rules.money import ZERO, exact, multiply, plain, subtract
 from quorum.agents.rules.order import OTHER, SIGN, Order
 from quorum.agents.rules.sizing import patience_s
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.book import Book, RiskSettings
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ScheduleEnded, TradeApproved

@@ -30,7 +30,8 @@ from quorum.agents.rules.sizing import (
     permitted,
 )
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
-from quorum.schemas.book.book import Book, RiskSettings
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,

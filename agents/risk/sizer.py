@@ -34,7 +34,8 @@ from quorum.agents.rules.sizing import (
     levels_on_tick,
 )
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.book import Book, RiskSettings
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import Side
 

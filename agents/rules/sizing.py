@@ -11,7 +11,8 @@ from typing import Any, Literal, NamedTuple, cast
 import msgspec
 
 from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
-from quorum.schemas.book.book import Instrument, RiskSettings
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Clamp, Route, Target, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import Side
 

@@ -9,7 +9,8 @@ from quorum.connectors.voters.lexicons import TextVoter
 from quorum.replay.measures.decisions import ABSTAINED, QuestionRecord
 from quorum.replay.measures.standstill import TradingWatch
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.book import Book, Instrument, RiskSettings
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.risk import RiskSettings
 
 NO_TRADE = "No trade was made: "
 BREAKER_SETTINGS = {

@@ -15,10 +15,12 @@ from msgspec import Meta
 
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
+from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.execution import ExecutionSettings, Fees
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.settings import (
     MANY,
     Amount,
@@ -37,12 +39,10 @@ from quorum.schemas.book.settings import (
     MarkMinutes,
     Minutes,
     MinutesOrNone,
-    Money,
     Names,
     PartOfVolume,
     Percent,
     PercentOfAll,
-    Quantity,
     RuleSetting,
     Seconds,
     Section,
@@ -183,51 +183,6 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     target_atr: AverageRanges | None = None
     limit_expiry_s: Seconds = 3600
     """How long a rule's limit entry rests, but no shorter than a market entry may take to fill."""
-
-
-class RiskSettings(Section, frozen=True, kw_only=True):
-    """Position sizes and limits. Percentages are of equity. `RulesChanged` can lower any of the numbers."""
-
-    order_pct: Percent = 10.0
-    """Notional of a trade with full conviction."""
-    order_quantity: Quantity | None = None
-    """Fixed quantity of every entry. Replaces the share of equity."""
-    scale_by_conviction: bool = True
-    max_position_pct: Percent = 25.0
-    max_exposure_pct: Percent = 100.0
-    """Maximum gross notional of all positions."""
-    max_order_notional: Money | None = None
-    max_orders_per_day: Count | None = None
-    max_price_age_s: Seconds = 300
-    """Maximum age of the last price, by its time at the source, to open a position. An unfilled entry expires at
-    that age, but not before two bars."""
-    max_order_delay_s: Seconds = 10
-    """Maximum time from the decision to sending the entry to the venue. A later entry expires unsent."""
-    confirm_above_notional: Money | None = None
-    """Larger trades need confirmation by a person."""
-    confirm_within_s: Seconds = 300
-    manual_trades: bool = False
-    """Accept trades that an operator or an MCP client requests with `TradeRequested`."""
-    may_rise_to: Annotated[dict[str, Money], MANY] = {}
-    """Highest value that `RulesChanged` may set, by limit. Limits that are not listed cannot be raised."""
-    code: Code | None = None
-    """File with the book's own risk rules and breakers."""
-
-
-class BreakerSettings(Section, frozen=True, kw_only=True):
-    """Circuit breakers. A breaker without a limit is off."""
-
-    max_drawdown_pct: Percent | None = None
-    """Maximum loss from the highest equity. Only an operator can reset this breaker."""
-    max_daily_loss_pct: Percent | None = None
-    """Maximum loss since midnight UTC. Resets at the next midnight."""
-    max_losing_streak: Count | None = None
-    flash_move_pct: Percent | None = None
-    """Move from one bar's close to the next that halts the instrument."""
-    max_failed_votes: Count | None = None
-    """Maximum number of consecutive questions without a usable answer."""
-    cooldown_min: Minutes = 60
-    """Time until a breaker resets after a losing streak, a flash move or a model outage."""
 
 
 class VenueSettings(Section, frozen=True, kw_only=True):

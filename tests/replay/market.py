@@ -19,15 +19,15 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import (
     AnalystSettings,
     Book,
-    BreakerSettings,
     ConsensusSettings,
     FeatureSettings,
     Instrument,
     ModelSettings,
-    RiskSettings,
     StrategySettings,
     VenueSettings,
 )
+from quorum.schemas.book.breakers import BreakerSettings
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 

@@ -35,13 +35,13 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import (
     AnalystSettings,
     Book,
-    BreakerSettings,
     ConsensusSettings,
     FeatureSettings,
     ModelSettings,
-    RiskSettings,
     StrategySettings,
 )
+from quorum.schemas.book.breakers import BreakerSettings
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 from tests.replay.archives import archive as write_archive

@@ -14,8 +14,10 @@ from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import Interpreter, Results, Runtime
 from quorum.replay import check
 from quorum.replay.log import MemoryLog
-from quorum.schemas.book.book import Book, BreakerSettings, RiskSettings
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.errors import DivergedError, StoppedError
 from quorum.strategies.compile import Compiled
 from quorum.strategies.load import load

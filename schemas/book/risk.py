@@ -1,0 +1,37 @@
+"""The `risk` section of a book: position sizes and pre-trade limits."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.settings import MANY, Count, Money, Percent, Quantity, Seconds, Section
+
+
+class RiskSettings(Section, frozen=True, kw_only=True):
+    """Position sizes and limits. Percentages are of equity. `RulesChanged` can lower any of the numbers."""
+
+    order_pct: Percent = 10.0
+    """Notional of a trade with full conviction."""
+    order_quantity: Quantity | None = None
+    """Fixed quantity of every entry. Replaces the share of equity."""
+    scale_by_conviction: bool = True
+    max_position_pct: Percent = 25.0
+    max_exposure_pct: Percent = 100.0
+    """Maximum gross notional of all positions."""
+    max_order_notional: Money | None = None
+    max_orders_per_day: Count | None = None
+    max_price_age_s: Seconds = 300
+    """Maximum age of the last price, by its time at the source, to open a position. An unfilled entry expires at
+    that age, but not before two bars."""
+    max_order_delay_s: Seconds = 10
+    """Maximum time from the decision to sending the entry to the venue. A later entry expires unsent."""
+    confirm_above_notional: Money | None = None
+    """Larger trades need confirmation by a person."""
+    confirm_within_s: Seconds = 300
+    manual_trades: bool = False
+    """Accept trades that an operator or an MCP client requests with `TradeRequested`."""
+    may_rise_to: Annotated[dict[str, Money], MANY] = {}
+    """Highest value that `RulesChanged` may set, by limit. Limits that are not listed cannot be raised."""
+    code: Code | None = None
+    """File with the book's own risk rules and breakers."""

@@ -10,11 +10,20 @@ from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.errors import BookError
 from quorum.schemas.values import record_test
 
+FILE_DEFAULTS: dict[str, object] = {}
+"""Defaults that only a book's file gets, by the setting's dotted path.
+
+A log holds every setting that existed when it was written. The default in a setting's struct is therefore what older
+logs are audited with, and must mean "as before this setting existed". A better default for new books goes here.
+"""
+
 _fault_of = record_test(Book)
 
 
 def parse_book(data: object) -> Book:
     """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field."""
+    for path, value in FILE_DEFAULTS.items():
+        data = _with_default(data, path, value)
     try:
         book = msgspec.convert(_completed(data), Book)
     except msgspec.ValidationError as error:
@@ -22,6 +31,14 @@ def parse_book(data: object) -> Book:
         raise BookError(message.replace("`$.", "`")) from None
     check_book(book)
     return book
+
+
+def _with_default(data: object, path: str, value: object) -> object:
+    """Return the settings with `value` at a dotted path, unless they set it. A section that is null stays null."""
+    if not isinstance(data, dict):
+        return data
+    name, _, rest = path.partition(".")
+    return data | {name: _with_default(data.get(name, {}), rest, value) if rest else data.get(name, value)}
 
 
 def _completed(data: object) -> object:

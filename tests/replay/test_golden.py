@@ -38,6 +38,12 @@ def test_the_golden_session_passes_its_audit() -> None:
     assert audited == (195, 228, 257)
 
 
+def test_a_log_of_an_earlier_release_passes_its_audit(tmp_path: Path) -> None:
+    """Never regenerate this log. If it fails, a new default belongs in `FILE_DEFAULTS` and not in its struct."""
+    shutil.unpack_archive(SESSION.with_name("frozen-session.zip"), tmp_path)
+    assert _audit(tmp_path / "session") == (195, 228, 257)
+
+
 def _audit(run: Path) -> tuple[int, int, int]:
     audited = audit(run, run / "archive")
     return audited.journal_entries, audited.market_events, audited.derived_events

@@ -153,6 +153,17 @@ class Breakers(Agent[BreakersState]):
             return next(iter(self.state.tripped))
         return "flash_move" if self.book.instruments[index].id in self.state.halted else ""
 
+    def drawdown_pct(self) -> float:
+        """Return how far equity is below its peak. The peak is maintained only if `max_drawdown_pct` is set."""
+        return fall_pct(self._equity(), self.state.marks.item(PEAK))
+
+    def daily_loss_pct(self) -> float:
+        """Return the loss since midnight UTC, negative for a gain. Days begin only if `max_daily_loss_pct` is set."""
+        return fall_pct(self._equity(), self.state.marks.item(DAY_START))
+
+    def _equity(self) -> float:
+        return float(equity_of(self.state.prices, self._portfolio.exposures, self._portfolio.cash_float))
+
     # Market data
 
     def trip(self, k: int, event: Event, bits: int, move: float, equity: float) -> Iterator[Event]:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from math import fsum
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
 from msgspec.structs import asdict
 
-from quorum.agents.agent import Agent, Handler, State
-from quorum.agents.frame import Floats, Frame, kind_name
+from quorum.agents.agent import Agent, Handler, Moves, State
+from quorum.agents.frame import QUOTE, Floats, Frame, Ints, kind_name
 from quorum.agents.rules.indicators import learn
 from quorum.agents.rules.records import Closed, Forming, Row, Settings
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, base_of, market_id
@@ -54,6 +55,14 @@ COLUMNS = FORM_LOW + 1
 MAX_TEXTS = 512
 
 
+class Quote(NamedTuple):
+    """The best bid and ask, and their time at the source."""
+
+    bid: float
+    ask: float
+    occurred_at: int
+
+
 class FeaturesState(State, kw_only=True):
     """`rows` is float64[instruments, COLUMNS]; `seen` is int64[instruments, 5], the SEEN_ values of the last event."""
 
@@ -63,6 +72,8 @@ class FeaturesState(State, kw_only=True):
     """Ids of the last events whose producer assigned them, else empty."""
     texts: list[tuple[int, str, float]]
     """Vetted texts within the window as (observed_at, key, score), oldest first."""
+    quotes: list[Quote | None] = msgspec.field(default_factory=list)
+    """Last quote by instrument. Empty unless `Features.keeps_quotes` is set."""
 
 
 class WeighedState(FeaturesState, kw_only=True):
@@ -82,9 +93,16 @@ class Features(Agent[FeaturesState]):
         """Start without any bars."""
         self.instruments = tuple(i.id for i in book.instruments)
         self.settings = _settings(book.features)
+        self.keeps_quotes = False
+        """Whoever reads `quote` sets this. Other books are spared the work, and keep the checkpoints that they had."""
         n = len(self.instruments)
         state = FeaturesState(rows=_unseen(n), seen=np.zeros((n, 5), np.int64), ids=[""] * n, texts=[])
         super().__init__(book, WeighedState(**asdict(state), weights=[]) if book.text.source_weights else state)
+
+    def _moved(self, saved: FeaturesState, moves: Moves) -> FeaturesState:
+        if saved.quotes:
+            saved.quotes = moves.items(saved.quotes, [None] * len(self.instruments))
+        return super()._moved(saved, moves)
 
     def _restored(self) -> None:
         if isinstance(self.state, WeighedState):  # texts saved before there were weights have no source
@@ -102,7 +120,9 @@ class Features(Agent[FeaturesState]):
         return {NewsVetted: self.on_news_vetted, HistoryGiven: self.on_history_given}
 
     def name_last(self, frame: Frame, lo: int, hi: int) -> None:
-        """Record the ids of the last events in rows [lo, hi), which have been applied."""
+        """Record the ids of the last events in rows [lo, hi), which have been applied, and the last quotes."""
+        if self.keeps_quotes:
+            self._keep_quotes(frame, lo + np.flatnonzero(frame.kind[lo:hi] == QUOTE))
         ids = self.state.ids
         if frame.ids:
             for i in range(lo, hi):
@@ -110,6 +130,15 @@ class Features(Agent[FeaturesState]):
         elif any(ids):
             for k in np.unique(frame.instrument[lo:hi]).tolist():
                 ids[k] = ""
+
+    def _keep_quotes(self, frame: Frame, rows: Ints) -> None:
+        for k, i in dict(zip(frame.instrument[rows].tolist(), rows.tolist(), strict=True)).items():
+            self.state.quotes = self.state.quotes or [None] * len(self.instruments)
+            self.state.quotes[k] = Quote(frame.values.item(i, 0), frame.values.item(i, 1), frame.occurred_at.item(i))
+
+    def quote(self, index: int) -> Quote | None:
+        """Return the instrument's last quote while `keeps_quotes` was set, however old, or None if there was none."""
+        return self.state.quotes[index] if self.state.quotes else None
 
     def on_news_vetted(self, event: NewsVetted) -> Iterable[Event]:
         """Add the text's tone to the window."""

@@ -43,8 +43,9 @@ from quorum.schemas.events.decisions import NewsVetted
     FORM_OPEN,
     FORM_HIGH,
     FORM_LOW,
+    USUAL_VARIANCE,  # over `features.regime_bars` closed bars
 ) = range(len(Row._fields) - 2 + len(Closed._fields) + len(Forming._fields))
-COLUMNS = FORM_LOW + 1
+COLUMNS = USUAL_VARIANCE + 1
 (
     SEEN_AT,
     SEEN_KIND,
@@ -232,6 +233,7 @@ def _settings(settings: FeatureSettings) -> Floats:
             atr_bars=settings.atr,
             decay=settings.volatility_decay,
             interval_ns=settings.bar_s * NS_PER_S,
+            regime_bars=settings.regime_bars or 0,
         ),
         np.float64,
     )

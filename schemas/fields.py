@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from decimal import Decimal
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple
 
 from msgspec import Meta
 
@@ -165,3 +165,7 @@ PLAIN_DECIMAL = r"-?(0|[1-9][0-9]{0,39})([.][0-9]{1,40})?(E-[1-9][0-9]?)?"
 def as_name(text: str) -> str:
     """Return a text as a valid name: without forbidden characters, and cut to the maximum length."""
     return re.sub(UNPRINTABLE_IN_NAME, "", text)[:MAX_NAME_CHARS]
+
+
+Regime = Literal["calm", "trending", "turbulent"]
+"""State of an instrument's market: see `agents.rules.regime`."""

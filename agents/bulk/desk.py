@@ -95,7 +95,7 @@ class BulkDesk(ABC):
         self._answers = Answers(np.full((1, len(Ask._fields)), NEVER), np.zeros((1, len(Shown._fields))))
         count = len(self.book.instruments)
         notes = np.zeros((MAX_NOTES, len(Note._fields)), np.int64)
-        self._room = NoteBuffer(notes, np.zeros((MAX_NOTES, count)), np.zeros((MAX_NOTES, count), np.int64))
+        self._room = NoteBuffer(notes, np.zeros((MAX_NOTES, count)), *np.zeros((2, MAX_NOTES, count), np.int64))
         self.notes = self._noted(0)
         """Clock ticks that the last scan handled between rows. The next scan overwrites the arrays."""
         self.has_asked = False
@@ -177,8 +177,8 @@ class BulkDesk(ABC):
 
     def _noted(self, count: int) -> Notes:
         """Return the first `count` notes."""
-        ticks, prices, seen_at = self._room
-        return Notes(list(map(Note._make, ticks[:count].tolist())), prices[:count], seen_at[:count])
+        ticks, prices, seen_at, regimes = self._room
+        return Notes(list(map(Note._make, ticks[:count].tolist())), prices[:count], seen_at[:count], regimes[:count])
 
     def mark(self, entries: Sequence[ClockTicked], prices: Sequence[Sequence[float]]) -> list[EquityMarked]:
         """Apply the last scan's ticks that mark equity, as journal entries, and return the book's equity at each.

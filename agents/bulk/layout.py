@@ -144,6 +144,8 @@ class NoteBuffer(NamedTuple):
     """See Notes."""
     seen_at: Ints
     """See Notes."""
+    regimes: Ints
+    """See Notes."""
 
 
 class Notes(NamedTuple):
@@ -154,6 +156,8 @@ class Notes(NamedTuple):
     """float64[notes, instruments]: last prices at each tick."""
     seen_at: Ints
     """int64[notes, instruments]: time of each instrument's last market event at each tick."""
+    regimes: Ints
+    """int64[notes, instruments]: each instrument's regime at the ticks that ask questions."""
 
 
 @inlined

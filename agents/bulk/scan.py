@@ -23,6 +23,7 @@ from quorum.agents.rules.records import (
     store_row,
     terms_of,
 )
+from quorum.agents.rules.regime import regime_index
 from quorum.schemas.base import NS_PER_DAY
 
 PRICE, SEEN_AT = 0, 0
@@ -131,6 +132,9 @@ def note(notes: NoteBuffer, n: int, row: int, tick: int, bits: int, asked: int, 
     ticks = notes.ticks
     ticks[n, 0], ticks[n, 1], ticks[n, 2], ticks[n, 3] = row, tick, bits, asked
     notes.prices[n], notes.seen_at[n] = state.rows[:, PRICE], state.seen[:, SEEN_AT]
+    if bits & ASKED:
+        for k in range(len(state.rows)):
+            notes.regimes[n, k] = regime_index(state.rows, k)
 
 
 @inlined

@@ -37,7 +37,9 @@ ANCHOR_BARS = 30
 def close_bar(c: Closed, high: float, low: float, close: float, settings: Settings) -> Closed:
     """Update the indicators with one closed bar."""
     if c.bars == 0.0:
-        return Closed(1.0, close, c.move, close, close, c.gain, c.loss, high - low, c.variance, close, close, close)
+        return Closed(
+            1.0, close, c.move, close, close, c.gain, c.loss, high - low, c.variance, close, close, close, 0.0
+        )
     change = close - c.close
     up = max(0.0, change)
     down = -change if change < 0.0 else 0.0
@@ -46,6 +48,10 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
     move = change / c.close
     decay = settings.decay if c.bars > 1.0 else 0.0
     is_new_window = int(c.bars) % ANCHOR_BARS == 0
+    usual = 0.0
+    if settings.regime_bars > 0.0:
+        usual = c.usual_variance if c.usual_variance > 0.0 else c.variance  # 0 if it was just switched on
+        usual += (move * move - usual) / min(settings.regime_bars, c.bars)
     return Closed(
         c.bars + 1.0,
         close,
@@ -59,6 +65,7 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
         max(c.peak, close),
         close if is_new_window else c.anchor,
         c.anchor if is_new_window else c.anchor_before,
+        usual,
     )
 
 
@@ -66,7 +73,7 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
 def learn(rows: Floats, k: int, bars: Floats, settings: Floats) -> None:
     """Rebuild an instrument's indicators from closed bars (high, low, close). The last price does not change."""
     row, given = row_of(rows, k), settings_of(settings)
-    closed = Closed(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0)
+    closed = Closed(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0)
     for i in range(len(bars)):
         closed = close_bar(closed, bars[i, 0], bars[i, 1], bars[i, 2], given)
     store_row(rows, k, Row(row.price, 0.0, closed, row.forming))

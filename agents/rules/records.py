@@ -43,6 +43,8 @@ class Closed(NamedTuple):
     peak: float
     anchor: float
     anchor_before: float
+    usual_variance: float
+    """Stored after the forming bar, because older snapshots end there."""
 
 
 class Forming(NamedTuple):
@@ -74,6 +76,8 @@ class Settings(NamedTuple):
     atr_bars: float
     decay: float
     interval_ns: float
+    regime_bars: float
+    """0 if the usual variance is not measured."""
 
 
 class Limits(NamedTuple):
@@ -146,7 +150,7 @@ class Terms(NamedTuple):
 @inlined
 def settings_of(settings: Floats) -> Settings:
     """Read the settings of the indicators."""
-    return Settings(settings[0], settings[1], settings[2], settings[3], settings[4], settings[5])
+    return Settings(settings[0], settings[1], settings[2], settings[3], settings[4], settings[5], settings[6])
 
 
 @inlined
@@ -180,7 +184,7 @@ def terms_of(k: int, signals: Ints, heading: Ints, rules: Ints, marks: Floats, l
 def row_of(rows: Floats, k: int) -> Row:
     """Read an instrument's row."""
     r = rows[k]
-    closed = Closed(r[2], r[3], r[4], r[5], r[6], r[7], r[8], r[9], r[10], r[11], r[12], r[13])
+    closed = Closed(r[2], r[3], r[4], r[5], r[6], r[7], r[8], r[9], r[10], r[11], r[12], r[13], r[19])
     return Row(r[0], r[1], closed, Forming(r[14], r[15], r[16], r[17], r[18]))
 
 
@@ -192,6 +196,7 @@ def store_row(rows: Floats, k: int, row: Row) -> None:
     r[2], r[3], r[4], r[5], r[6], r[7] = c.bars, c.close, c.move, c.ema_fast, c.ema_slow, c.gain
     r[8], r[9], r[10], r[11], r[12], r[13] = c.loss, c.atr, c.variance, c.peak, c.anchor, c.anchor_before
     r[14], r[15], r[16], r[17], r[18] = g.feed, g.bucket, g.open, g.high, g.low
+    r[19] = c.usual_variance
 
 
 @inlined

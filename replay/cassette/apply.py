@@ -148,7 +148,7 @@ class AppliedQuestions:
     def __init__(self, recorded_answers: RecordedAnswers, notes: Notes, asked: int) -> None:
         """`asked` is the number of recorded questions before the first of these."""
         self._recorded_answers, self._asked = recorded_answers, asked
-        self._notes = Notes(notes.ticks, notes.prices.copy(), notes.seen_at.copy())
+        self._notes = Notes(notes.ticks, notes.prices.copy(), notes.seen_at.copy(), notes.regimes.copy())
         self._end = notes.ticks[-1].asked
         self.entries = len(notes.ticks) + recorded_answers.models * (self._end - asked)
 
@@ -174,7 +174,7 @@ class AppliedQuestions:
     def __iter__(self) -> Iterator[Observation]:
         """Yield ticks, verdicts and votes in journal order, with the market data at that time."""
         first = self._asked
-        for tick, prices, seen_at in zip(*self._notes, strict=True):
+        for tick, prices, seen_at, _ in zip(*self._notes, strict=True):
             for event in self._recorded_answers.build_events(tick.at, first, tick.asked):
                 yield Observation(event, prices, seen_at)
             first = tick.asked

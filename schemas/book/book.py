@@ -71,6 +71,8 @@ class FeatureSettings(Section, frozen=True, kw_only=True):
     atr: Count = 14
     volatility_decay: Share = 0.94
     """Decay factor of the exponentially weighted variance."""
+    regime_bars: Count | None = None
+    """Period of the usual volatility, which a turbulent market exceeds. 1,000 in a book's file; null: none does."""
 
 
 class TextSettings(Section, frozen=True, kw_only=True):

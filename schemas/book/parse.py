@@ -10,7 +10,9 @@ from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.errors import BookError
 from quorum.schemas.values import record_test
 
-FILE_DEFAULTS: dict[str, object] = {}
+FILE_DEFAULTS: dict[str, object] = {
+    "features.regime_bars": 1000,
+}
 """Defaults that only a book's file gets, by the setting's dotted path.
 
 A log holds every setting that existed when it was written. The default in a setting's struct is therefore what older

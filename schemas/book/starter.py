@@ -22,6 +22,7 @@ features:  # indicator lengths, in bars
   rsi: 14  # relative strength index
   atr: 14  # average true range, the unit of stops and targets
   volatility_decay: 0.94  # decay of the exponentially weighted variance
+  regime_bars: 1000  # usual volatility; a market with 1.5 times as much is turbulent
 
 text:  # which texts the models see
   keys: {keys}  # only texts about these; [] takes all

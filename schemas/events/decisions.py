@@ -24,6 +24,7 @@ from quorum.schemas.fields import (
     Notional,
     PositiveInt,
     Price,
+    Regime,
     Score,
     Share,
     Time,
@@ -151,7 +152,7 @@ class RegimeAssessed(Event, frozen=True, kw_only=True):
     """The market regime of an instrument changed."""
 
     instrument: Name
-    regime: Literal["calm", "trending", "turbulent"]
+    regime: Regime
     volatility: NonNegativeFloat
 
 

@@ -311,7 +311,7 @@ def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
 
 
 def test_feature_columns_match_the_field_order_of_their_records() -> None:
-    flat = [*Row._fields[:2], *Closed._fields, *Forming._fields]
+    flat = [*Row._fields[:2], *Closed._fields[:-1], *Forming._fields, Closed._fields[-1]]
     other = {"closes": f.CLOSED, "move": f.RETURN, "open": f.FORM_OPEN, "high": f.FORM_HIGH, "low": f.FORM_LOW}
     assert [other[name] if name in other else getattr(f, name.upper()) for name in flat] == list(range(f.COLUMNS))
 

@@ -31,6 +31,7 @@ from quorum.agents.entries.agent import ScheduledOrders
 from quorum.agents.factcheck import Factcheck
 from quorum.agents.features import RETURN, Features
 from quorum.agents.frame import Frame
+from quorum.agents.memory.trades import Trades
 from quorum.agents.outcomes import Outcomes
 from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.own_rule import OwnRule
@@ -70,6 +71,8 @@ class Desk(BulkDesk):
         self.strategy = Strategy(book, self.features, self.orders, self.rule or model)
         self.analysts = Analysts(book, self.features)
         self.outcomes = Outcomes(book, self.features)
+        self.trades = Trades(book, self.features, self.strategy, self.orders, self.portfolio)
+        """Stays empty unless `book.keeps_trades`."""
         self.authority = Authority(book)
         checks = book.risk.code
         own_risk = OwnRisk(book, checks, runtime, self.portfolio, self.orders, self.breakers) if checks else None
@@ -89,6 +92,7 @@ class Desk(BulkDesk):
             *([self.rule] if self.rule else []),
             *([model] if model else []),
             self.strategy,
+            *([self.trades] if book.keeps_trades else []),
             *([own_risk] if own_risk else []),  # before risk: its breakers may deny the entry that is being sized
             risk,
             self.orders,

@@ -21,6 +21,7 @@ from quorum.schemas.events import (
     placements,
     predictions,
     texts,
+    trades,
     verdicts,
 )
 
@@ -245,6 +246,7 @@ TOPICS: tuple[Topic, ...] = (
             decisions.BreakerReset,
             decisions.ConfirmationRequested,
             decisions.ScheduleEnded,
+            trades.TradesRecalled,
         ),
         written_by=("desk",),
         key="book",
@@ -262,7 +264,7 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="portfolio",
-        events=(accounting.PositionChanged, accounting.EquityMarked, accounting.OutcomeMeasured),
+        events=(accounting.PositionChanged, accounting.EquityMarked, accounting.OutcomeMeasured, trades.TradeClosed),
         written_by=("desk",),
         key="book",
         partitions=8,

@@ -18,6 +18,7 @@ from quorum.schemas.events import (
     operations,
     placements,
     texts,
+    trades,
     verdicts,
 )
 from quorum.schemas.events.market import FundingSettled
@@ -167,6 +168,9 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     placements.DifferenceFound: lambda e: f"Book and venue differ on {e.key}: {e.text}",
     execution.PositionAdjusted: lambda e: f"The position in {e.key} changed by {e.quantity:+f} ({e.reason})",
     accounting.PositionChanged: _position,
+    trades.TradeClosed: lambda e: (
+        f"Trade {e.number}, {e.side} {e.instrument}, ended with {signed(e.pnl)} after costs ({percent(e.return_pct)})"
+    ),
     accounting.EquityMarked: lambda e: f"Equity is {number(e.equity)}",
     accounting.OutcomeMeasured: lambda e: (
         f"{e.model} was {'right' if e.correct else 'wrong'} with {e.action}:"

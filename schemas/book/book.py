@@ -20,6 +20,7 @@ from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.execution import ExecutionSettings, Fees
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
+from quorum.schemas.book.memory import RagSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.settings import (
     MANY,
@@ -287,6 +288,8 @@ class Book(Section, frozen=True, kw_only=True):
     strategy: StrategySettings = StrategySettings()
     risk: RiskSettings = RiskSettings()
     breakers: BreakerSettings = BreakerSettings()
+    rag: RagSettings | None = None
+    """The memory of similar trades. `rag: {}` turns it on with its defaults."""
     execution: ExecutionSettings = ExecutionSettings()
     venue: VenueSettings = VenueSettings()
     models: dict[str, ModelSettings] = {}
@@ -303,6 +306,16 @@ class Book(Section, frozen=True, kw_only=True):
     def has_derivatives(self) -> bool:
         """Whether the book trades a perpetual or a future."""
         return any(instrument.kind != "spot" for instrument in self.instruments)
+
+    @property
+    def keeps_trades(self) -> bool:
+        """Whether a decision depends on the book's closed trades."""
+        return self.rag is not None
+
+    @property
+    def questions_depend_on_trades(self) -> bool:
+        """Whether a question depends on earlier answers, limits and fills, so that it cannot be found in advance."""
+        return self.rag is not None and self.rag.show_to_models
 
     def is_current(self, future: Instrument, now: int) -> bool:
         """Return whether a future may be entered at `now`: after those that roll into it, and before it is closed."""

@@ -125,6 +125,16 @@ breakers:  # block new risk, never exits or stops; null: off
   max_failed_votes: 20  # questions in a row without a usable answer
   cooldown_min: {cooldown_min}  # pause after a losing streak, a flash move or an outage
 
+rag:  # holds entries back if similar trades lost (docs/memory.md); off until you set one of these
+  # min_similar_trades: 3  # with fewer, the entry passes
+  # min_weighted_win_rate: 0.5  # the entry is rejected below this; 0: only record
+  # max_similar_trades: 10  # the nearest are used
+  # min_similarity: 0.5  # 1 is the same situation
+  # half_life_days: 30  # age at which a trade has half the weight
+  # max_age_days: 120  # older trades do not count, so every refusal ends
+  # max_trades: 100000  # closed trades to keep
+  # show_to_models: false  # put similar trades into every question
+
 execution:  # how entries are sent (docs/execution-styles.md)
   style: market  # or limit, post_only, chase, twap; exits are always immediate
   steps: 5  # intervals that an entry may take; twap: its slices

@@ -14,6 +14,7 @@ from msgspec import inspect
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import Clamp, ConsensusFailed, Route, TradeApproved, Vote
+from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.samples import full
@@ -22,6 +23,7 @@ PARTS: dict[type[Record], tuple[type[Event], str, int]] = {
     Vote: (ConsensusFailed, "votes", 1),
     Clamp: (TradeApproved, "clamps", 0),
     Route: (TradeApproved, "routes", 0),
+    Neighbour: (TradesRecalled, "neighbours", 0),
     PastBar: (HistoryGiven, "bars", 0),
     InstructionPart: (VerdictRequested, "prompt", 0),
     PricePart: (VerdictRequested, "prompt", 1),
@@ -58,7 +60,7 @@ NUMBERS = {
     "above zero": """
         BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms
-        ModelCallStarted.attempt Vote.weight""",
+        ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
         TweetPosted.followers TweetPosted.retweets SentimentMeasured.tweets SentimentMeasured.news
         VerdictGiven.prompt_tokens VerdictGiven.reply_tokens VerdictGiven.latency_ms VerdictFailed.latency_ms
@@ -71,7 +73,7 @@ NUMBERS = {
     "0 to 1": """
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         Vote.confidence QuestionScreened.confidence TradeProposed.conviction OutcomeMeasured.confidence
-        SentimentMeasured.positive_share
+        SentimentMeasured.positive_share Neighbour.similarity Neighbour.weight TradesRecalled.win_rate
         SentimentMeasured.negative_share""",
     "-1 to 1": """
         NewsVetted.sentiment SentimentMeasured.mean_score TextPart.sentiment PricePart.text_sentiment
@@ -79,7 +81,7 @@ NUMBERS = {
     "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi",
     "time": """
-        PlacementStarted.send_by
+        PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         VerdictRequested.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
         BacklogFound.until""",
     "time or zero": """
@@ -88,9 +90,10 @@ NUMBERS = {
         PositionPredicted.expires_at""",
     "any": """
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
-        Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow""",
+        Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
+        TradeClosed.return_pct Neighbour.return_pct""",
     "money": """
-        AccountReconciled.balance
+        AccountReconciled.balance TradeClosed.pnl
         OrderFilled.fee Clamp.value FundingPaid.amount PositionAdjusted.quantity
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees

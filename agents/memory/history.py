@@ -1,0 +1,100 @@
+"""Stores closed trades in 62 bytes each. As events, 100,000 of them would make a snapshot of 50 MB."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+
+from quorum.agents.memory.situation import DIMENSIONS
+from quorum.schemas.events.trades import Direction, Situation, TradeClosed
+from quorum.schemas.fields import Regime
+
+FACTS = np.dtype(
+    [
+        ("opened_at", "<i8"),
+        ("closed_at", "<i8"),
+        ("pnl", "<f8"),
+        ("return_pct", "<f8"),
+        ("labels", "<u4"),
+        ("hour", "u1"),
+        ("weekday", "u1"),
+    ]
+)
+Labels = tuple[str, Direction, Regime, tuple[str, ...], tuple[str, ...]]
+"""Instrument, side, regime, models and patterns."""
+
+
+class PastTrade(NamedTuple):
+    """What is kept of a `TradeClosed`."""
+
+    number: int
+    instrument: str
+    side: Direction
+    opened_at: int
+    closed_at: int
+    pnl: float
+    return_pct: float
+    situation: Situation
+
+
+class Stored(msgspec.Struct, kw_only=True):
+    """The state of a History."""
+
+    count: int = 0
+    """Number of trades ever added."""
+    facts: np.ndarray = msgspec.field(default_factory=lambda: np.zeros(0, FACTS))
+    vectors: np.ndarray = msgspec.field(default_factory=lambda: np.zeros((0, DIMENSIONS), np.int8))
+    labels: list[Labels] = []
+    """Each combination once. `facts` refers to them by index."""
+
+
+class History:
+    """The latest closed trades, oldest first."""
+
+    def __init__(self, stored: Stored, most: int) -> None:
+        """Keep at most `most` trades in `stored`. Its arrays become views of buffers with room to grow."""
+        self.stored, self._most = stored, most
+        self._facts = stored.facts = stored.facts.view(FACTS)[-most:]  # a snapshot omits the names of the fields
+        self._vectors = stored.vectors = stored.vectors[-most:]
+        self._end = len(self)
+        self._index_of = {labels: index for index, labels in enumerate(stored.labels)}
+
+    def add(self, trade: TradeClosed) -> None:
+        """Append a trade, and drop the oldest if there are too many."""
+        stored, s = self.stored, trade.situation
+        if self._end == len(self._facts):
+            self._end = len(self)
+            self._facts = np.concatenate([stored.facts, np.zeros(self._end + 1, FACTS)])
+            self._vectors = np.concatenate([stored.vectors, np.zeros((self._end + 1, DIMENSIONS), np.int8)])
+        labels = trade.instrument, trade.side, s.regime, s.models, s.patterns
+        index = self._index_of.setdefault(labels, len(stored.labels))
+        if index == len(stored.labels):
+            stored.labels.append(labels)
+        facts = trade.opened_at, trade.observed_at, float(trade.pnl), trade.return_pct, index, s.hour, s.weekday
+        self._facts[self._end], self._vectors[self._end] = facts, np.frombuffer(s.vector, np.int8)
+        self._end += 1
+        kept = slice(max(0, self._end - self._most), self._end)
+        stored.count, stored.facts, stored.vectors = stored.count + 1, self._facts[kept], self._vectors[kept]
+
+    def __len__(self) -> int:
+        """Return the number of trades that are kept."""
+        return len(self.stored.facts)
+
+    def __getitem__(self, index: int) -> PastTrade:
+        """Return one trade; 0 is the oldest that is kept."""
+        stored = self.stored
+        opened_at, closed_at, pnl, return_pct, labels, hour, weekday = stored.facts.item(index)
+        instrument, side, regime, models, patterns = stored.labels[labels]
+        vector = stored.vectors[index].tobytes()
+        situation = Situation(
+            regime=regime, hour=hour, weekday=weekday, models=models, patterns=patterns, vector=vector
+        )
+        number = stored.count - len(self) + index % len(self) + 1
+        return PastTrade(number, instrument, side, opened_at, closed_at, pnl, return_pct, situation)
+
+    def __iter__(self) -> Iterator[PastTrade]:
+        """Yield the trades, oldest first."""
+        return (self[index] for index in range(len(self)))

@@ -1,0 +1,75 @@
+"""Describes a situation as labels and as a vector of signed bytes.
+
+The scales are fixed, not fitted, so a vector never depends on later data. Prices are measured in ATRs, so that trades
+in different instruments compare. A typical difference in one indicator is about 20 steps.
+"""
+
+from __future__ import annotations
+
+from math import frexp, sqrt
+
+import numpy as np
+
+from quorum.agents import features as f
+from quorum.agents.frame import Floats
+
+MEANING = 12
+"""Number of principal components of the texts' meaning."""
+DIMENSIONS = 12 + MEANING
+LIMIT = 127
+_RSI_70 = 0.4
+_EXTENDED_ATR = 3
+_JUMP_DEVIATIONS = 2
+
+
+def vector_of(side: int, row: Floats, regime: str, tone: tuple[int, float]) -> bytes:
+    """Return the vector of an entry, given the instrument's features, and the number and mean score of its texts."""
+    r = row.tolist()
+    price, atr = r[f.PRICE], r[f.ATR]
+    values = (
+        LIMIT * side,  # so far apart that a long is never similar to a short
+        16 * _ratio(r[f.EMA_FAST] - r[f.EMA_SLOW], atr),
+        10 * _ratio(price - r[f.EMA_SLOW], atr),
+        5 * _ratio(price - r[f.ANCHOR_BEFORE], atr),
+        100 * _strength(row),
+        12 * _ratio(r[f.RETURN], sqrt(r[f.VARIANCE])),
+        20 * _octaves(256 * _ratio(atr, price)),
+        60 * _ratio(price - r[f.PEAK], r[f.PEAK]),
+        32 * (regime == "trending"),
+        32 * (regime == "turbulent"),
+        8 * _octaves(1 + tone[0]),
+        48 * tone[1],
+        *[0] * MEANING,
+    )
+    return np.array([round(max(-LIMIT, min(LIMIT, value))) for value in values], np.int8).tobytes()
+
+
+def patterns_of(side: int, row: Floats) -> tuple[str, ...]:
+    """Return the labels that apply to an entry on this side."""
+    r = row.tolist()
+    jump = side * _ratio(r[f.RETURN], sqrt(r[f.VARIANCE]))
+    applies = {
+        "overbought": _strength(row) >= _RSI_70,
+        "oversold": _strength(row) <= -_RSI_70,
+        "against_trend": side * (r[f.EMA_FAST] - r[f.EMA_SLOW]) < 0,
+        "extended": side * _ratio(r[f.PRICE] - r[f.EMA_SLOW], r[f.ATR]) >= _EXTENDED_ATR,
+        "chasing_jump": jump >= _JUMP_DEVIATIONS,
+        "fading_jump": jump <= -_JUMP_DEVIATIONS,
+    }
+    return tuple(name for name, is_true in applies.items() if is_true)
+
+
+def _strength(row: Floats) -> float:
+    """Return the RSI on a scale from -1 to 1."""
+    gain, loss = row.item(f.GAIN), row.item(f.LOSS)
+    return _ratio(gain - loss, gain + loss)
+
+
+def _ratio(part: float, whole: float) -> float:
+    return part / whole if whole > 0.0 else 0.0
+
+
+def _octaves(value: float) -> float:
+    """Return log2, interpolated between powers of two. Unlike `math.log2`, this is exact on every machine."""
+    mantissa, exponent = frexp(value)
+    return exponent + 2 * mantissa - 2 if value > 0.0 else -LIMIT

@@ -1,0 +1,178 @@
+"""Follows each trade from its proposal to its last fill, and remembers how it ended.
+
+A position that began without a proposal, or before the book kept its trades, has no situation and is not remembered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+
+import msgspec
+
+from quorum.agents.agent import Agent, Handler, State
+from quorum.agents.features import Features
+from quorum.agents.memory.history import History, Stored
+from quorum.agents.memory.situation import patterns_of, vector_of
+from quorum.agents.memory.trip import OpenTrade
+from quorum.agents.orders import Orders
+from quorum.agents.portfolio import Portfolio
+from quorum.agents.rules.money import ZERO, magnitude, plain
+from quorum.agents.rules.regime import regime_of
+from quorum.agents.rules.sizing import SIDE_OF
+from quorum.agents.strategy import Strategy
+from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.trades import Situation, TradeClosed
+
+MAX_PENDING = 256
+"""Maximum number of undecided proposals, and of unfilled approvals, to keep. That is four per instrument."""
+_THURSDAY = 3
+"""Weekday of 1970-01-01."""
+
+
+class Entry(msgspec.Struct, kw_only=True):
+    """How a trade began."""
+
+    proposal: str
+    situation: Situation
+    opened_at: int = 0
+    notional: Decimal = ZERO
+    """Largest cost of the position so far."""
+
+
+class Totals(msgspec.Struct, kw_only=True):
+    """Sums over all closed trades. A trade that breaks even counts as a loss."""
+
+    wins: int = 0
+    losses: int = 0
+    won_pct: float = 0.0
+    """Sum of the winners' returns."""
+    lost_pct: float = 0.0
+    """Sum of the losers' returns, as a positive number."""
+
+
+class TradesState(State, kw_only=True):
+    """A situation moves from `proposed` (by proposal) to `approved` (by approval), to `entries` and to `closed`."""
+
+    proposed: dict[str, Situation] = msgspec.field(default_factory=dict)
+    approved: dict[str, Entry] = msgspec.field(default_factory=dict)
+    trips: list[OpenTrade]
+    entries: list[Entry | None]
+    closed: Stored = msgspec.field(default_factory=Stored)
+    totals: Totals = msgspec.field(default_factory=Totals)
+
+
+class Trades(Agent[TradesState]):
+    """Keeps the book's closed trades."""
+
+    name = "trades"
+    by_instrument = ("trips", "entries")
+
+    def __init__(
+        self, book: Book, features: Features, strategy: Strategy, orders: Orders, portfolio: Portfolio
+    ) -> None:
+        """`features` and `strategy` provide the situation, `orders` the approval behind a fill."""
+        n = len(book.instruments)
+        super().__init__(book, TradesState(trips=[OpenTrade() for _ in range(n)], entries=[None] * n))
+        self._features, self._strategy, self._orders, self._portfolio = features, strategy, orders, portfolio
+        self._restored()
+
+    def _restored(self) -> None:
+        self.closed = History(self.state.closed, (self.book.rag or RagSettings()).max_trades)
+
+    def adapt(self, before: Book) -> None:
+        """Note the positions that are open already, so that adding to one does not begin a trade."""
+        for trip, position in zip(self.state.trips, self._portfolio.state.positions, strict=True):
+            trip.side = (position.quantity > ZERO) - (position.quantity < ZERO)
+
+    def handlers(self) -> Mapping[type[Event], Handler]:
+        """Return handlers for proposals, their fate, and positions."""
+        return {
+            TradeProposed: self.on_trade_proposed,
+            TradeRejected: self.on_trade_rejected,
+            TradeApproved: self.on_trade_approved,
+            PositionChanged: self.on_position_changed,
+        }
+
+    def situation(self, proposal: TradeProposed) -> Situation:
+        """Return the situation in which an entry was proposed, until risk has approved or rejected it."""
+        k, side = self.index_of[proposal.instrument], SIDE_OF[proposal.target]
+        return self.state.proposed.get(proposal.id) or self.situation_now(k, side, proposal.observed_at)
+
+    def situation_now(self, k: int, side: int, now: int) -> Situation:
+        """Return the situation of an entry in the `k`-th instrument."""
+        row, vote = self._features.state.rows[k], self._strategy.state.votes[k]
+        action, regime = "BUY" if side > 0 else "SELL", regime_of(row)
+        instrument = self._features.instruments[k]
+        return Situation(
+            regime=regime,
+            hour=now % NS_PER_DAY * 24 // NS_PER_DAY,
+            weekday=(now // NS_PER_DAY + _THURSDAY) % 7,
+            models=tuple(sorted(each.model for each in vote.votes if each.action == action)) if vote else (),
+            patterns=patterns_of(side, row),
+            vector=vector_of(side, row, regime, self._features.tone(instrument, now)),
+        )
+
+    def on_trade_proposed(self, event: TradeProposed) -> Iterable[Event]:
+        """Keep the situation of an entry, which may have to wait for a person."""
+        proposed = self.state.proposed
+        if event.target != "flat":
+            proposed[event.id] = self.situation(event)
+            if len(proposed) > MAX_PENDING:
+                del proposed[next(iter(proposed))]
+        return ()
+
+    def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
+        """Forget the situation."""
+        self.state.proposed.pop(event.proposal, None)
+        return ()
+
+    def on_trade_approved(self, event: TradeApproved) -> Iterable[Event]:
+        """Keep the situation until the entry fills."""
+        approved = self.state.approved
+        if not event.reduce_only and (situation := self.state.proposed.pop(event.proposal, None)):
+            approved[event.id] = Entry(proposal=event.proposal, situation=situation)
+            if len(approved) > MAX_PENDING:
+                del approved[next(iter(approved))]
+        return ()
+
+    def on_position_changed(self, event: PositionChanged) -> Iterable[Event]:
+        """End a trade, begin one, or both. What fills of an entry after its trade has ended is not remembered."""
+        state, k = self.state, self.index_of[event.instrument]
+        trip, entry = state.trips[k], state.entries[k]
+        side, pnl = trip.side, trip.book(event)
+        closed = [self._close(event, entry, side, pnl)] if entry and pnl is not None else []
+        if trip.side != side:
+            order = self._orders.known(event.order)
+            opens = order is not None and order.role == "entry" and trip.side != 0
+            entry = state.entries[k] = state.approved.pop(order.approval, None) if order and opens else None
+        if entry:
+            entry.opened_at = entry.opened_at or event.observed_at
+            entry.notional = max(entry.notional, magnitude(self._portfolio.state.positions[k].cost))
+        return closed
+
+    def _close(self, event: PositionChanged, entry: Entry, side: int, pnl: Decimal) -> TradeClosed:
+        totals = self.state.totals
+        trade = self.emit(
+            TradeClosed,
+            event,
+            event.instrument,
+            instrument=event.instrument,
+            number=self.state.closed.count + 1,
+            side="long" if side > 0 else "short",
+            proposal=entry.proposal,
+            opened_at=entry.opened_at,
+            pnl=plain(pnl),
+            return_pct=100.0 * float(pnl) / float(entry.notional) if entry.notional else 0.0,
+            situation=entry.situation,
+        )
+        self.closed.add(trade)
+        if pnl > ZERO:
+            totals.wins, totals.won_pct = totals.wins + 1, totals.won_pct + trade.return_pct
+        else:
+            totals.losses, totals.lost_pct = totals.losses + 1, totals.lost_pct - trade.return_pct
+        return trade

@@ -154,7 +154,8 @@ class Risk(Agent[RiskState]):
             return
         self.state.rules = rules
         changes = ", ".join(f"{name} {value:g}" for name, value in sorted(event.changes.items()))
-        text = f"limits changed by {event.operator}: {changes}"[:MAX_NOTE_CHARS]
+        why = f" ({event.reason})" if event.reason else ""
+        text = f"limits changed by {event.operator}: {changes}{why}"[:MAX_NOTE_CHARS]
         yield self.emit(AlertRaised, event, severity="info", text=text)
 
     # Proposals

@@ -20,6 +20,7 @@ COMMANDS: dict[str, tuple[type[control.Command], str]] = {
     "pause": (control.BookPaused, ""),
     "resume": (control.BookResumed, ""),
     "kill": (control.KillSwitchPulled, ""),
+    "limits": (control.RulesChanged, ""),
     "confirm": (control.TradeConfirmed, "confirmation"),
     "decline": (control.TradeDeclined, "confirmation"),
     "accept": (control.TextAccepted, "text"),
@@ -33,13 +34,14 @@ router = APIRouter(prefix="/api/v1", tags=["commands"])
 class CommandRequest(BaseModel, extra="forbid"):
     """A command. Its operator is the caller."""
 
-    command: Literal["pause", "resume", "kill", "confirm", "decline", "accept", "reject"]
+    command: Literal["pause", "resume", "kill", "limits", "confirm", "decline", "accept", "reject"]
     reason: str = Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.", examples=["rate decision"])
     target: str = Field(
         "",
         max_length=MAX_NAME_CHARS,
         description="For confirm and decline, the id of the ConfirmationRequested; for accept and reject, of the text.",
     )
+    changes: dict[str, float] = Field({}, description="For limits, the new values of limits in `risk`, by name.")
     wait_s: float = Field(10, ge=0, le=300, description="Maximum seconds to wait for the effect.")
 
 
@@ -61,7 +63,7 @@ async def send_command(
     given: CommandRequest,
     idempotency_key: Annotated[str, Header(description="A retry with the same key and body is not sent again.")] = "",
 ) -> Json:
-    """Pause, resume or kill a live book, confirm or decline a trade, accept or reject a text.
+    """Pause, resume or kill a live book, change its limits, confirm or decline a trade, accept or reject a text.
 
     Needs the scope `operate`; `confirm` also needs a browser session. If the book refuses, the status code is 409.
     """
@@ -70,7 +72,10 @@ async def send_command(
         raise HTTPException(HTTPStatus.FORBIDDEN, "a token cannot confirm a trade; a person must, in the inbox")
     if bool(target) != bool(given.target):
         raise QuorumError(f"{given.command} takes {f'the id of the {target} as' if target else 'no'} `target`")
-    fields = {"reason": given.reason} | ({target: given.target} if target else {})
+    if (kind is control.RulesChanged) != bool(given.changes):
+        raise QuorumError(f"{given.command} {'takes no' if given.changes else 'needs'} `changes`")
+    values = {"reason": given.reason, target: given.target, "changes": given.changes}
+    fields = {name: value for name, value in values.items() if value}
     commander: Commander = request.app.state.commander
     receipt = await commander.send(caller, book, kind, fields, given.wait_s, idempotency_key)
     return Json(receipt, STATUSES.get(receipt.status, HTTPStatus.ACCEPTED))

@@ -9,6 +9,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
+from quorum.cli.book.overrides import overridden
 from quorum.cli.book.promptfile import prompt_of
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
@@ -31,7 +32,7 @@ def build_book(settings: dict[str, Any], path: Path) -> Book:
     """Build a book from settings as the file `path` would contain them. Raises BookError like `load_book`."""
     data = load_files(deepcopy(settings), path)
     try:
-        book = parse_book(data)
+        book = parse_book(data, is_stored=_is_stored(path))
     except BookError as error:
         raise BookError(f"{path}: {_explained(str(error))}") from None
     if book.code:
@@ -42,7 +43,7 @@ def build_book(settings: dict[str, Any], path: Path) -> Book:
 
 
 def read_settings(path: Path) -> dict[str, Any]:
-    """Read a book's settings as they are written. Raises BookError if the file is unreadable or has no settings."""
+    """Read a book's settings with the environment's overrides. Raises BookError if the file is unreadable or empty."""
     try:
         data = read_yaml(path)
     except FileNotFoundError:
@@ -55,7 +56,16 @@ def read_settings(path: Path) -> dict[str, Any]:
         raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
     if not isinstance(data, dict):
         raise BookError(f"{path}: contains no book settings; `quorum new BOOK.yaml` creates a book")
-    return data
+    return data if _is_stored(path) else overridden(data, path)
+
+
+def _is_stored(path: Path) -> bool:
+    """Return whether a file is the book of a run."""
+    if path.suffix != ".json":  # spares the import of pyarrow
+        return False
+    from quorum.replay.rundir import BOOK
+
+    return path.name == BOOK
 
 
 def load_files(data: dict[str, Any], path: Path) -> dict[str, Any]:
@@ -93,9 +103,7 @@ def _rule_named(name: object, path: Path) -> Code:
 
 def _code_of(reference: object, book: Path, setting: str) -> Code:
     """Read the Python file that a setting names. Raises BookError for inline source, and for the book of a run."""
-    from quorum.replay.rundir import BOOK
-
-    if not isinstance(reference, str) or book.name == BOOK:
+    if not isinstance(reference, str) or _is_stored(book):
         raise BookError(
             f"{book}: {setting}: code inside a book or a run is never run; name a .py file in a BOOK.yaml of your own"
         )

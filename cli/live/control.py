@@ -32,7 +32,7 @@ commands = typer.Typer(name="control", no_args_is_help=True, rich_markup_mode=No
 
 def register(app: typer.Typer) -> None:
     """Add the command group."""
-    app.add_typer(commands, help="Pause, resume or kill a book; request or confirm trades.")
+    app.add_typer(commands, help="Pause, resume or kill a book; change limits; request or confirm trades.")
 
 
 @commands.command("pause")
@@ -91,6 +91,40 @@ def kill(
     if sys.stderr.isatty():
         sys.stderr.write(f"waiting up to {wait_s:g} s for the executor; `quorum status` shows whether it runs\n")
     send(event, wait_s)
+
+
+@commands.command("limits")
+def limits(
+    book: Annotated[str, BOOK],
+    changes: Annotated[list[str], typer.Argument(metavar="LIMIT=NUMBER...", help="Limits of the section `risk`.")],
+    reason: Annotated[str, REASON],
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 10.0,
+) -> None:
+    """Change risk limits; the log records who did it and why.
+
+    A limit can be lowered, and raised up to the book's own value or `risk.may_rise_to`. For breakers, `rag` and all
+    other settings, use `quorum books apply`. Exit codes: those of `pause`.
+
+    Example: quorum control limits my order_pct=5 --reason "thin holiday market"
+    """
+    from quorum.schemas.events.control import RulesChanged
+
+    if not reason.strip():
+        raise QuorumError("--reason is empty; say why the limits change")
+    send(RulesChanged(**envelope(book, "limits", operator), changes=dict(map(_limit, changes)), reason=reason), wait_s)
+
+
+def _limit(text: str) -> tuple[str, float]:
+    from quorum.agents.rules.sizing import NUMERIC_LIMITS
+
+    name, _, value = text.removeprefix("risk.").partition("=")
+    if name not in NUMERIC_LIMITS:
+        raise QuorumError(f"{name!r} is none of {', '.join(NUMERIC_LIMITS)}; for others, use `quorum books apply`")
+    try:
+        return name, float(value)
+    except ValueError:
+        raise QuorumError(f"{text!r}: write LIMIT=NUMBER, as in order_pct=5") from None
 
 
 @commands.command("trade")

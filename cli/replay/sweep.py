@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from quorum.cli.book.overrides import parse_scalar
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -144,19 +145,6 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
     if not 1 <= count <= MAX_VALUES:
         raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
     return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
-
-
-def parse_scalar(text: str) -> Scalar:
-    """Parse the value of a setting: true, false, a number, or else text."""
-    words: dict[str, Scalar] = {"true": True, "false": False}
-    if text in words:
-        return words[text]
-    for kind in (int, float):
-        try:
-            return kind(text)
-        except ValueError:
-            continue
-    return text
 
 
 def _print(outcomes: Sequence[Outcome]) -> None:

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.book.overrides import parse_value
 from quorum.cli.output import json_text
 from quorum.cli.replay.compare import print_comparison
 from quorum.cli.replay.replay import INTERRUPTED, run_with_progress
-from quorum.cli.replay.sweep import parse_scalar
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -93,4 +93,4 @@ def _parse_setting(text: str) -> tuple[str, Scalar | None]:
     path, equals, value = text.partition("=")
     if not equals:
         raise BookError(f"--set {text!r}: write SETTING=VALUE, as in risk.order_pct=5")
-    return path, None if value == "null" else parse_scalar(value)
+    return path, parse_value(value)

@@ -22,9 +22,12 @@ logs are audited with, and must mean "as before this setting existed". A better 
 _fault_of = record_test(Book)
 
 
-def parse_book(data: object) -> Book:
-    """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field."""
-    for path, value in FILE_DEFAULTS.items():
+def parse_book(data: object, *, is_stored: bool = False) -> Book:
+    """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field.
+
+    A book that a run has stored gets no `FILE_DEFAULTS`.
+    """
+    for path, value in () if is_stored else FILE_DEFAULTS.items():
         data = _with_default(data, path, value)
     try:
         book = msgspec.convert(_completed(data), Book)

@@ -117,6 +117,7 @@ class RulesChanged(Command, frozen=True, kw_only=True):
     """Change risk limits. `changes` maps the name of a limit in the book's `risk` section to its new value."""
 
     changes: Annotated[dict[Name, Setting], FEW]
+    reason: Note = ""
 
 
 class BookChangeRequested(Command, frozen=True, kw_only=True):

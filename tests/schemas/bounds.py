@@ -178,7 +178,7 @@ MAY_BE_EMPTY = """
     BookResumed.signature TradeConfirmed.deployment TradeConfirmed.signature TradeDeclined.deployment
     TradeDeclined.signature TextAccepted.deployment TextAccepted.signature TextRejected.deployment
     TextRejected.signature KillSwitchPulled.deployment KillSwitchPulled.signature RulesChanged.deployment
-    RulesChanged.signature BookChangeRequested.deployment BookChangeRequested.signature
+    RulesChanged.reason RulesChanged.signature BookChangeRequested.deployment BookChangeRequested.signature
     BookRetirementRequested.deployment BookRetirementRequested.signature HistoryGiven.deployment
     HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason RuleFailed.error
     TradeProposed.reason TradeProposed.consensus TradeRejected.reason

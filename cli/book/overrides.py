@@ -1,0 +1,86 @@
+"""Overrides the settings of a BOOK.yaml from the environment: `QUORUM_RISK_ORDER_PCT=5` sets `risk.order_pct`."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from difflib import get_close_matches
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from quorum.schemas.book.starter import descriptions
+from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from quorum.replay.sweep import Scalar
+
+PREFIX = "QUORUM_"
+SHORT_NAMES = {
+    "CONFIDENCE_THRESHOLD": "risk.confidence_threshold",
+    "MIN_SIMILAR_TRADES": "rag.min_similar_trades",
+    "MIN_WEIGHTED_WIN_RATE": "rag.min_weighted_win_rate",
+}
+_FIXED = ("models.", "strategy.rule", "risk.code", "analysts.prompt")
+"""No variable may choose the code that runs, or what is sent to whom."""
+_SHARED = {"venue"}
+"""Sections whose prefix has other uses: `QUORUM_VENUE_…` also holds API keys."""
+_TYPO_LIKENESS, _ONE_LETTER_OFF = 0.9, 0.94
+
+
+def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
+    """Return a file's settings with the environment's values, and print each on standard error. Raises BookError."""
+    variables = _variables(os.environ)
+    if not variables:
+        return data
+    from quorum.replay.sweep import with_values
+
+    for setting, name in variables.items():
+        sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {os.environ[name]}\n")
+    return with_values(data, {setting: parse_value(os.environ[name]) for setting, name in variables.items()})
+
+
+def _variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variable that overrides each setting. An empty one counts as unset, as Compose passes those."""
+    paths = [path for path in descriptions() if "." in path and not path.startswith(_FIXED)]
+    known = SHORT_NAMES | {PREFIX + path.replace(".", "_").upper(): path for path in paths}
+    found: dict[str, str] = {}
+    for name, value in sorted(environment.items()):
+        if value and name in known:
+            other = found.setdefault(known[name], name)
+            if environment[other] != value:
+                raise BookError(f"{other} and {name} give {known[name]} different values; unset one")
+        elif value:
+            _refuse_typo(name, known)
+    return found
+
+
+def _refuse_typo(name: str, known: Mapping[str, str]) -> None:
+    """Raise BookError if a variable looks like an override. Its value may be a secret, and is never shown."""
+    if name.startswith(PREFIX):
+        rest = name.removeprefix(PREFIX).lower()
+        sections = {path.partition(".")[0] for path in known.values()} - _SHARED
+        is_in_section = rest.partition("_")[0] in sections or rest == "cash"
+        close = [each for each, path in known.items() if path.endswith(f".{rest}") and "_" in rest]
+        close += get_close_matches(name, known, n=1, cutoff=_TYPO_LIKENESS)
+    else:
+        is_in_section, close = False, get_close_matches(name, SHORT_NAMES, n=1, cutoff=_ONE_LETTER_OFF)
+    if close or is_in_section:
+        advice = f"did you mean {close[0]}?" if close else "unset it, or see docs/overrides.md"
+        raise BookError(f"the variable {name} names no setting that can be overridden; {advice}")
+
+
+def parse_value(text: str) -> Scalar | None:
+    """Parse the value of a setting that may be turned off with `null`."""
+    return None if text == "null" else parse_scalar(text)
+
+
+def parse_scalar(text: str) -> Scalar:
+    """Parse the value of a setting: true, false, a number, or else text."""
+    if text in ("true", "false"):
+        return text == "true"
+    for kind in (int, float):
+        with suppress(ValueError):
+            return kind(text)
+    return text

@@ -1,0 +1,67 @@
+"""Variables override a book's file, visibly, and never a stored book."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorum.cli.book.files import load_book
+from quorum.replay.rundir import RunDir
+from quorum.schemas.errors import BookError
+from tests.cli.commands import SESSION, quorum, refusal
+
+BOOK = SESSION / "book.yaml"
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "setting", "value"),
+    [
+        ("QUORUM_RISK_ORDER_PCT", "5", "risk.order_pct", 5.0),
+        ("QUORUM_RISK_ORDER_PCT", "", "risk.order_pct", 40.0),
+        ("QUORUM_BREAKERS_MAX_DRAWDOWN_PCT", "null", "breakers.max_drawdown_pct", None),
+        ("QUORUM_STRATEGY_HOLD_EXITS", "true", "strategy.hold_exits", True),
+        ("QUORUM_VENUE_TAKER_BPS", "2.5", "venue.taker_bps", 2.5),
+        ("QUORUM_VENUE_BINANCE_KEY", "secret", "venue.taker_bps", 10.0),
+    ],
+)
+def test_override(monkeypatch: pytest.MonkeyPatch, name: str, text: str, setting: str, value: object) -> None:
+    monkeypatch.setenv(name, text)
+    section, field = setting.split(".")
+    assert getattr(getattr(load_book(BOOK), section), field) == value
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("QUORUM_RISK_ORDR_PCT", "QUORUM_RISK_ORDER_PCT?"),
+        ("QUORUM_RSK_ORDER_PCT", "QUORUM_RISK_ORDER_PCT?"),
+        ("QUORUM_ORDER_PCT", "QUORUM_RISK_ORDER_PCT?"),
+        ("QUORUM_VENUE_TAKER_BP", "QUORUM_VENUE_TAKER_BPS?"),
+        ("CONFIDENCE_TRESHOLD", "CONFIDENCE_THRESHOLD?"),
+        ("QUORUM_RISK_CODE", "unset it"),
+        ("QUORUM_CASH", "unset it"),
+    ],
+)
+def test_a_typo_is_refused_without_its_value(monkeypatch: pytest.MonkeyPatch, name: str, advice: str) -> None:
+    monkeypatch.setenv(name, "hunter2")
+    error = refusal("replay", BOOK)
+    assert advice in error
+    assert "hunter2" not in error
+
+
+@pytest.mark.parametrize("text", ["-1", "nan", "five"])
+def test_a_value_is_checked_like_one_in_the_file(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+    monkeypatch.setenv("QUORUM_RISK_ORDER_PCT", text)
+    with pytest.raises(BookError, match=r"risk\.order_pct"):
+        load_book(BOOK)
+
+
+def test_a_run_logs_its_overrides_and_ignores_later_ones(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    run, other = tmp_path / "run", tmp_path / "other"
+    monkeypatch.setenv("QUORUM_RISK_ORDER_PCT", "5")
+    assert "QUORUM_RISK_ORDER_PCT sets risk.order_pct to 5" in quorum("replay", BOOK, "--out", run, "--no-report").err
+    monkeypatch.setenv("QUORUM_RISK_ORDER_PCT", "1")
+    assert quorum("audit", run).code == 0
+    assert quorum("whatif", run, "--set", "venue.taker_bps=1", "--out", other).code == 0
+    assert load_book(run / "book.json").risk.order_pct == RunDir(other).book().risk.order_pct == 5

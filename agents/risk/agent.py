@@ -13,6 +13,7 @@ import msgspec
 
 from quorum.agents.agent import NEVER, Agent, Handler, Moves, State
 from quorum.agents.orders import Orders
+from quorum.agents.risk.checks.entry import Standing
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.money import CENT, ZERO, multiply, plain, to_cent, to_tick
@@ -25,7 +26,6 @@ from quorum.agents.rules.sizing import (
     approval_of,
     exit_approval,
     limits_with,
-    passed_level,
     patience_s,
     permitted,
 )
@@ -204,9 +204,7 @@ class Risk(Agent[RiskState]):
 
     def _entry(self, event: TradeProposed, index: int, price: Decimal) -> Sizing | Denial:
         """Return the size of the new position, or why it is denied."""
-        side = SIDE_OF[event.target]
-        denial = self._denial(event.observed_at, index, side, price) or passed_level(event, event.price, side)
-        return denial or self._sizer.entry(event, index, price)
+        return self._sizer.entry(event, index, price, self._standing(event.observed_at))
 
     def _routed_entry(self, event: TradeProposed) -> Sizing | Denial:
         """Return the size of the new position at the cheapest venue, or why it is denied."""
@@ -217,17 +215,9 @@ class Risk(Agent[RiskState]):
         sizing = self._entry(event, index, self._sizer.price(index))
         return sizing if isinstance(sizing, Denial) else msgspec.structs.replace(sizing, routes=routes)
 
-    def _denial(self, now: int, index: int, side: int, price: Decimal) -> Denial | None:
-        """Return why no position may be opened on this side now, or None if it may."""
-        if self.state.killed or self.state.paused:
-            return Denial("kill switch" if self.state.killed else "paused")
-        denial, most = self._sizer.obstacle(now, index, side, price), self.limits.max_orders_per_day
-        denial = denial or self._sizer.obstacle_elsewhere(index)
-        if denial is None and most is not None:
-            today = self.state.orders_today if now // NS_PER_DAY == self.state.day else 0
-            if today >= most:
-                return Denial("too many orders", "max_orders_per_day", str(most), str(today))
-        return denial
+    def _standing(self, now: int) -> Standing:
+        state = self.state
+        return Standing(state.killed, state.paused, state.orders_today if now // NS_PER_DAY == state.day else 0)
 
     def on_trade_approved(self, event: TradeApproved) -> tuple[Event, ...]:
         """Count entries per day, each once, however many child orders it takes."""
@@ -320,7 +310,7 @@ class Risk(Agent[RiskState]):
 
     def _resize(self, now: int, sizing: Sizing) -> Denial | None:
         """Size a waiting trade again at the current price and limits. Return a denial if it is no longer allowed."""
-        index, side, price = sizing.index, SIGN[sizing.side], self._sizer.price(sizing.index)
+        index, side = sizing.index, SIGN[sizing.side]
         if sizing.manual and now >= sizing.expires_at:
             return Denial("not confirmed in time")
         closes_more = sizing.manual and self._orders.at_stake(index, -side) > sizing.closes
@@ -328,8 +318,7 @@ class Risk(Agent[RiskState]):
             return Denial("the position has changed since")
         if sizing.manual and sizing.manual.target == "flat":
             return self._sizer.backlog() if self._to_close(sizing.manual, index) else Denial("already flat")
-        denial = self._denial(now, index, side, price) or passed_level(sizing, float(price), side)
-        return denial or self._sizer.resize(now, sizing)
+        return self._sizer.resize(now, sizing, self._standing(now))
 
     def on_trade_declined(self, event: TradeDeclined) -> Iterator[Event]:
         """Reject a trade that a person declined."""
@@ -354,7 +343,7 @@ class Risk(Agent[RiskState]):
         place_by = cause.observed_at + self.limits.max_order_delay_s * NS_PER_S
         rests_s = self.book.strategy.limit_expiry_s if sizing.limit_price else 0
         lasts_s = max(patience_s(self.limits, self.book.features.bar_s), rests_s)
-        expires_at = self._sizer.priced_at(sizing.index) + lasts_s * NS_PER_S
+        expires_at = self._sizer.facts.priced_at(sizing.index) + lasts_s * NS_PER_S
         approval = approval_of(sizing, key, place_by, min(expires_at, LATEST_NS), self.book.execution.style)
         return self.derive(approval, cause)
 

@@ -12,9 +12,10 @@ from quorum.agents.agent import NEVER, Agent, Handler, State
 from quorum.agents.features import Features
 from quorum.agents.frame import BAR
 from quorum.agents.orders import Orders
+from quorum.agents.risk.checks.entry import TRIAL
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.money import moved_by_bps, multiply, plain
-from quorum.agents.rules.sizing import SIDE_OF, Denial, passed_level
+from quorum.agents.rules.sizing import SIDE_OF, Denial
 from quorum.agents.strategy import Strategy
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -60,8 +61,8 @@ class Router(Agent[RouterState]):
     def choose(self, event: TradeProposed) -> tuple[int, tuple[Route, ...]] | Denial:
         """Return the cheapest listing that can take an entry, and the comparison. The earlier listing wins a tie."""
         listings, side = self.listings[self.index_of[event.instrument]], SIDE_OF[event.target]
-        newest, seen = max(map(self._sizer.priced_at, listings)), self._features.state.seen[listings[0]]
-        lagging = [k for k in listings if newest - self._sizer.priced_at(k) > MAX_LAG_NS]
+        newest, seen = max(map(self._sizer.facts.priced_at, listings)), self._features.state.seen[listings[0]]
+        lagging = [k for k in listings if newest - self._sizer.facts.priced_at(k) > MAX_LAG_NS]
         if lagging and seen[f.SEEN_KIND] == BAR and event.observed_at < seen[f.SEEN_AT] + BAR_WAIT_NS:
             return _WAITING
         denials = {k: Denial("stale price") if k in lagging else self._denial(event, k) for k in listings}
@@ -72,11 +73,9 @@ class Router(Agent[RouterState]):
 
     def _denial(self, event: TradeProposed, k: int) -> Denial | None:
         """Return why a listing cannot take an entry, or None."""
-        side, price = SIDE_OF[event.target], self._sizer.price(k)
         if self.book.instruments[k].closing:
             return Denial("the instrument is closing")
-        denial = self._sizer.obstacle(event.observed_at, k, side, price) or passed_level(event, float(price), side)
-        sized = denial or self._sizer.entry(event, k, price, is_trial=True)
+        sized = self._sizer.entry(event, k, self._sizer.price(k), TRIAL)
         return sized if isinstance(sized, Denial) else None
 
     def _route(self, k: int, side: int, denial: Denial | None) -> Route:

@@ -11,6 +11,7 @@ from msgspec.json import encode
 CONTEXT = Context(prec=34, rounding=ROUND_HALF_EVEN)
 """34 digits, as in IEEE 754 decimal128: a fill's notional is exact, and only averages are rounded."""
 _CUTTING = Context(prec=34, rounding=ROUND_DOWN)
+_SHOWN = Context(prec=8, rounding=ROUND_HALF_EVEN)
 ZERO = Decimal(0)
 ONE = Decimal(1)
 CENT = Decimal("0.01")
@@ -60,6 +61,11 @@ def floor_to_step(value: Decimal, step: Decimal) -> Decimal:
 def to_cent(value: Decimal) -> Decimal:
     """Round an amount to cents, for display in a decision. The accounts never use this."""
     return plain(quantize(value, CENT))
+
+
+def figure(value: Decimal) -> str:
+    """Return a measured value for the log: at most eight significant digits, and no exponent."""
+    return f"{_SHOWN.normalize(value):f}"
 
 
 def percent_of(value: Decimal, percent: Decimal) -> Decimal:

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from enum import Enum
 from math import inf
-from typing import Any, Literal, NamedTuple, cast
+from typing import Any, Literal, cast
 
 import msgspec
 
 from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.risk import RiskSettings
-from quorum.schemas.events.decisions import Clamp, Route, Target, TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import Checked, Clamp, Route, Target, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import Side
 
 NUMERIC_LIMITS = tuple(
     name
     for name in RiskSettings.__struct_fields__
-    if name not in ("order_quantity", "scale_by_conviction", "manual_trades", "may_rise_to", "code")
+    if name not in ("order_quantity", "scale_by_conviction", "manual_trades", "log_checks", "may_rise_to", "code")
 )
 """Limits that `RulesChanged` may set."""
 BARS_TO_FILL = 2
@@ -109,6 +109,7 @@ class Sizing(msgspec.Struct, kw_only=True):
     closes: Decimal = ZERO
     """Quantity that a manual trade closes first."""
     routes: tuple[Route, ...] = ()
+    checks: tuple[Checked, ...] = ()
 
     @property
     def request(self) -> str:
@@ -141,6 +142,7 @@ def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int,
         request=sizing.request,
         style="" if style == "market" or sizing.limit_price else style,
         routes=sizing.routes,
+        checks=sizing.checks,
     )
 
 
@@ -168,15 +170,18 @@ class Denial(msgspec.Struct, frozen=True):
     limit: str = ""
     limit_value: str = ""
     value: str = ""
+    checks: tuple[Checked, ...] = ()
 
 
-class Bound(NamedTuple):
+class Bound(msgspec.Struct, frozen=True):
     """The largest notional that a limit allows for a new position."""
 
     limit: str
     value: Decimal
     most: Decimal
     reason: str = ""
+    after: Callable[[Decimal], Decimal | None] | None = None
+    """Returns what the limit measures once an entry of some notional has filled; None if that is infinite."""
 
 
 def cut_to_limits(
@@ -186,11 +191,12 @@ def cut_to_limits(
 
     `unit` is the notional of one unit. Each bound that cuts the notional is added to `clamps`.
     """
-    for limit, value, most, reason in bounds:
-        if notional > most:
-            after = max(most, ZERO)
+    for bound in bounds:
+        if notional > bound.most:
+            after = max(bound.most, ZERO)
+            value, before = plain(bound.value), to_cent(notional)
             clamps.append(
-                Clamp(limit=limit, value=plain(value), before=to_cent(notional), after=to_cent(after), reason=reason)
+                Clamp(limit=bound.limit, value=value, before=before, after=to_cent(after), reason=bound.reason)
             )
             notional = after
     quantity = floor_to_step(divide(notional, unit), instrument.lot_size)

@@ -31,6 +31,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     confirm_within_s: Seconds = 300
     manual_trades: bool = False
     """Accept trades that an operator or an MCP client requests with `TradeRequested`."""
+    log_checks: bool = False
+    """List the checks that passed in each approval, and all that failed in each rejection. On in a book's file."""
     may_rise_to: Annotated[dict[str, Money], MANY] = {}
     """Highest value that `RulesChanged` may set, by limit. Limits that are not listed cannot be raised."""
     code: Code | None = None

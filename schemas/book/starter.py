@@ -114,6 +114,7 @@ risk:  # percentages are of equity
   confirm_above_notional: null  # a person must confirm larger trades
   confirm_within_s: 300  # unconfirmed trades lapse after this
   manual_trades: false  # accept trades from operators and MCP clients
+  log_checks: true  # log what each pre-trade check measured (docs/risk.md)
   may_rise_to: {{}}  # highest value per limit for commands; others can only be lowered
   code: null  # file with your own risk rules and breakers (docs/own-risk.md)
 

@@ -211,6 +211,19 @@ class Clamp(Record, frozen=True, kw_only=True):
     """Why, if `limit` is one of the book's own risk rules."""
 
 
+class Checked(Record, frozen=True, kw_only=True):
+    """One pre-trade check: its limit, and what it measured in the same unit.
+
+    A limit on size measures the book as it is once the entry has filled; in a rejection, the smallest possible entry.
+    """
+
+    limit: Label = ""
+    limit_value: Label = ""
+    value: Label = ""
+    reason: Label = ""
+    """Why the check failed; empty if it passed."""
+
+
 class Route(Record, frozen=True, kw_only=True):
     """What an entry would have cost at one venue."""
 
@@ -255,6 +268,12 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """The execution style, if the entry is sent as child orders. A `ScheduleEnded` then follows the last."""
     routes: Annotated[tuple[Route, ...], FEW] = ()
     """The venues that were compared, if the entry was routed. `instrument` was the cheapest."""
+    checks: Annotated[tuple[Checked, ...], FEW] = ()
+    """The limits that an entry passed, if `risk.log_checks` is on."""
+    collar_price: DecimalLevel | None = None
+    """Worst price that the price collars allow. An entry at the market is sent with this limit."""
+    closes_at: TimeOrZero = 0
+    """When the venue closes, if it has trading hours. Every order of the entry expires before."""
 
 
 class ScheduleEnded(Event, frozen=True, kw_only=True):
@@ -280,6 +299,8 @@ class TradeRejected(Event, frozen=True, kw_only=True):
     value: Label = ""
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
+    checks: Annotated[tuple[Checked, ...], FEW] = ()
+    """Every pre-trade check that failed, if `risk.log_checks` is on."""
 
 
 class BreakerTripped(Event, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from msgspec import inspect
 
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar
-from quorum.schemas.events.decisions import Clamp, ConsensusFailed, Route, TradeApproved, Vote
+from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
@@ -22,6 +22,7 @@ from tests.schemas.samples import full
 PARTS: dict[type[Record], tuple[type[Event], str, int]] = {
     Vote: (ConsensusFailed, "votes", 1),
     Clamp: (TradeApproved, "clamps", 0),
+    Checked: (TradeApproved, "checks", 0),
     Route: (TradeApproved, "routes", 0),
     Neighbour: (TradesRecalled, "neighbours", 0),
     PastBar: (HistoryGiven, "bars", 0),
@@ -86,6 +87,7 @@ NUMBERS = {
         BacklogFound.until""",
     "time or zero": """
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
+        TradeApproved.closes_at
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         PositionPredicted.expires_at""",
     "any": """
@@ -162,6 +164,7 @@ NAME_CHARS = 512
 MAY_BE_EMPTY = """
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency
+    Checked.limit Checked.limit_value Checked.value Checked.reason
     ScheduleEnded.reason Route.excluded TradeApproved.style
     TweetPosted.author TweetPosted.url NewsPublished.source NewsPublished.text NewsPublished.url
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256

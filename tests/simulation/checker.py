@@ -92,7 +92,7 @@ class Checker:
         self.limits: dict[str, Decimal | None] = {
             name: None if value is None else Decimal(repr(float(value)))
             for name, value in msgspec.structs.asdict(book.risk).items()
-            if name != "may_rise_to"
+            if not isinstance(value, dict | tuple)
         }
         self._most = self.limits | {name: Decimal(repr(most)) for name, most in book.risk.may_rise_to.items()}
         self._market: list[Event] = []

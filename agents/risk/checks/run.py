@@ -1,0 +1,98 @@
+"""Applies the table of checks to an entry, and records what each check measured if `risk.log_checks` is on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.own_risk.agent import OwnRisk
+from quorum.agents.risk.checks.entry import Entry, Facts, Standing
+from quorum.agents.risk.checks.table import CHECKS, Reduces, Rejects
+from quorum.agents.rules.money import ZERO, add, divide, figure, multiply, plain
+from quorum.agents.rules.order import SIGN
+from quorum.agents.rules.sizing import SIDE_OF, Bound, Denial, Sizing, cut_to_limits, level_on_tick
+from quorum.schemas.events.decisions import Checked, TradeProposed
+
+
+class Checks:
+    """The rows of the table that are on for a book under its present limits."""
+
+    def __init__(self, facts: Facts) -> None:
+        """Select the rows. Build another when the limits change."""
+        self.facts, self._logs = facts, facts.limits.log_checks
+        rows = [row for row in CHECKS if row.only is None or row.only(facts.book)]
+        rows = [row for row in rows if getattr(facts.limits, row.setting, True) not in (None, (), {})]
+        self._rejecting = [row for row in rows if isinstance(row, Rejects)]
+        self._reducing = [row for row in rows if isinstance(row, Reduces)]
+
+    def admit(
+        self, terms: TradeProposed | Sizing, now: int, index: int, price: Decimal, standing: Standing
+    ) -> Entry | Denial:
+        """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
+        facts, side = self.facts, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
+        instrument, equity = facts.book.instruments[index], max(facts.portfolio.equity(), ZERO)
+        entry = Entry(facts, standing, terms, now, index, instrument, side, price, equity)
+        if quantity := facts.orders.open_on(index, side):
+            entry.held = multiply(quantity, multiply(price, instrument.multiplier))
+        failed: list[Checked] = []
+        for row in self._rejecting:
+            found = row.measure(entry)
+            if found is None or (found.passed and not self._logs):
+                continue
+            limit, limit_value, value = found.limit or row.setting, str(found.limit_value), str(found.value)
+            if found.passed:
+                entry.passed.append(Checked(limit=limit, limit_value=limit_value, value=value))
+            elif self._logs:
+                failed.append(Checked(limit=limit, limit_value=limit_value, value=value, reason=row.name))
+                if len(failed) == 1:
+                    first = Denial(row.name, limit, limit_value, value)
+            else:
+                return Denial(row.name, limit, limit_value, value)
+        if not failed:
+            return entry
+        failed += _without_room(entry, self._bounds(entry)) if price else ()
+        return replace(first, checks=tuple(dict.fromkeys(failed)))
+
+    def cut(self, entry: Entry, sizing: Sizing, notional: Decimal, own: OwnRisk | None) -> Denial | None:
+        """Set an entry's size to what the table and the book's own rules leave of `notional`, or deny it."""
+        instrument, bounds = entry.instrument, self._bounds(entry)
+        unit, caps = multiply(entry.price, instrument.multiplier), list[Bound]()
+        if own and (allowed := min(sizing.wanted, *(bound.most for bound in bounds))) > ZERO:
+            answer = own.bounds(entry.now, sizing, allowed)
+            if isinstance(answer, Denial):
+                return answer
+            caps = answer
+        cut = cut_to_limits(notional, unit, instrument, bounds + caps, sizing.clamps)
+        if isinstance(cut, Denial):
+            return replace(cut, checks=tuple(_without_room(entry, bounds))) if self._logs else cut
+        sizing.quantity, room = cut
+        sizing.max_notional = plain(add(room, entry.held)) if entry.held else room
+        if self._logs:
+            size = multiply(sizing.quantity, unit)
+            sizing.checks = (
+                *entry.passed,
+                *[_measured(bound, size) for bound in bounds],
+                Checked(limit="lot_size", limit_value=f"{instrument.lot_size:f}", value=f"{plain(sizing.quantity):f}"),
+                Checked(limit="min_notional", limit_value=f"{instrument.min_notional:f}", value=figure(size)),
+            )
+        return None
+
+    def _bounds(self, entry: Entry) -> list[Bound]:
+        return [bound for row in self._reducing for bound in row.measure(entry, row.setting)]
+
+
+def _measured(bound: Bound, notional: Decimal, reason: str = "") -> Checked:
+    """Return a limit and what it measures once an entry of this notional has filled."""
+    value = bound.after(notional) if bound.after else None
+    text = "" if value is None else figure(value)
+    return Checked(limit=bound.limit, limit_value=figure(bound.value), value=text, reason=reason)
+
+
+def _without_room(entry: Entry, bounds: list[Bound]) -> Iterator[Checked]:
+    """Yield the limits that even the smallest order would break, each with what it would measure."""
+    instrument, lot = entry.instrument, entry.instrument.lot_size
+    unit = multiply(entry.price, instrument.multiplier)
+    smallest = multiply(level_on_tick(divide(instrument.min_notional, unit), lot, 1) or lot, unit)
+    return (_measured(bound, smallest, "too small") for bound in bounds if bound.most < smallest)

@@ -20,13 +20,12 @@ from quorum.agents.rules.money import (
     to_tick,
 )
 from quorum.agents.rules.sizing import (
-    NUMERIC_LIMITS,
     Denial,
     Sizing,
     levels_on_tick,
 )
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import Side
 

@@ -12,16 +12,10 @@ import msgspec
 
 from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
 from quorum.schemas.book.book import Instrument
-from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
 from quorum.schemas.events.decisions import Checked, Clamp, Route, Target, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import Side
 
-NUMERIC_LIMITS = tuple(
-    name
-    for name in RiskSettings.__struct_fields__
-    if name not in ("order_quantity", "scale_by_conviction", "manual_trades", "log_checks", "may_rise_to", "code")
-)
-"""Limits that `RulesChanged` may set."""
 BARS_TO_FILL = 2
 """Minimum time for an entry to fill, in bars. On a simulated venue, an entry that arrives within a bar fills at its
 close."""
@@ -65,19 +59,26 @@ def limits_with(limits: RiskSettings, changes: Mapping[str, float]) -> RiskSetti
     if fixed:
         raise msgspec.ValidationError(f"no limits of these names can be changed: {', '.join(fixed)}")
     for name in sorted(changes.keys() - permitted(limits, changes).keys()):
-        raise msgspec.ValidationError(f"the book lets {name} rise to {ceiling(limits, name):g} at most")
+        way = "fall" if is_lower_bound(name) else "rise"
+        raise msgspec.ValidationError(f"the book lets {name} {way} to {loosest(limits, name):g} at most")
     whole = {name: int(value) if value.is_integer() else value for name, value in changes.items()}
     return msgspec.convert(msgspec.structs.asdict(limits) | whole, RiskSettings)
 
 
 def permitted(limits: RiskSettings, changes: Mapping[str, float]) -> dict[str, float]:
-    """Return the changes that stay within the book's ceilings. The higher a limit, the looser it is."""
-    return {name: value for name, value in changes.items() if value <= ceiling(limits, name)}
+    """Return the changes that loosen no limit further than the book allows."""
+    return {
+        name: value
+        for name, value in changes.items()
+        if (value >= loosest(limits, name) if is_lower_bound(name) else value <= loosest(limits, name))
+    }
 
 
-def ceiling(limits: RiskSettings, name: str) -> float:
-    """Return the highest value that a limit may be changed to."""
+def loosest(limits: RiskSettings, name: str) -> float:
+    """Return the loosest value that a limit may be changed to. A limit that is off may be set to any."""
     value: float | None = getattr(limits, name)
+    if is_lower_bound(name):
+        return -inf if value is None else limits.may_fall_to.get(name, value)
     return inf if value is None else limits.may_rise_to.get(name, value)
 
 

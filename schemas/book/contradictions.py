@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument, implied_by
+from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import key_bytes
 
@@ -59,7 +60,7 @@ def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _command_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    """Yield operators without a usable key, and entries of `may_rise_to` that have no effect."""
+    """Yield operators without a usable key, and entries of `may_rise_to` and `may_fall_to` that have no effect."""
     for name, key in book.operators.items():
         try:
             key_bytes(key)
@@ -69,6 +70,12 @@ def _command_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         limit = getattr(book.risk, name, None)
         if not isinstance(limit, (int, float)) or most < limit:
             yield f"risk.may_rise_to.{name}", "is not a limit of `risk`, or is lower than the limit itself"
+        elif is_lower_bound(name):
+            yield f"risk.may_rise_to.{name}", "is a lower bound, which may always rise; use may_fall_to"
+    for name, least in book.risk.may_fall_to.items():
+        limit = getattr(book.risk, name, None)
+        if not is_lower_bound(name) or not isinstance(limit, (int, float)) or least > limit:
+            yield f"risk.may_fall_to.{name}", "is not a lower bound of `risk`, or is higher than the bound itself"
 
 
 def _account_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, get_type_hints
 
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.settings import MANY, Count, Money, Percent, Quantity, Seconds, Section
+from quorum.schemas.book.settings import MANY, Count, Money, Percent, Quantity, Seconds, Section, Weight
 
 
 class RiskSettings(Section, frozen=True, kw_only=True):
-    """Position sizes and limits. Percentages are of equity. `RulesChanged` can lower any of the numbers."""
+    """Position sizes and limits. Percentages are of equity. `RulesChanged` can tighten any of the numbers."""
 
     order_pct: Percent = 10.0
     """Notional of a trade with full conviction."""
@@ -35,5 +35,18 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """List the checks that passed in each approval, and all that failed in each rejection. On in a book's file."""
     may_rise_to: Annotated[dict[str, Money], MANY] = {}
     """Highest value that `RulesChanged` may set, by limit. Limits that are not listed cannot be raised."""
+    may_fall_to: Annotated[dict[str, Weight], MANY] = {}
+    """The same for lower bounds, such as `min_cash_pct`: the lowest value that `RulesChanged` may set."""
     code: Code | None = None
     """File with the book's own risk rules and breakers."""
+
+
+NUMERIC_LIMITS = tuple(
+    name for name, kind in get_type_hints(RiskSettings).items() if kind in (int, float, int | None, float | None)
+)
+"""Limits that `RulesChanged` may set."""
+
+
+def is_lower_bound(name: str) -> bool:
+    """Return whether a limit gets looser as it falls. All others get looser as they rise."""
+    return name.startswith("min_") or name.endswith("_threshold")

@@ -116,6 +116,7 @@ risk:  # percentages are of equity
   manual_trades: false  # accept trades from operators and MCP clients
   log_checks: true  # log what each pre-trade check measured (docs/risk.md)
   may_rise_to: {{}}  # highest value per limit for commands; others can only be lowered
+  may_fall_to: {{}}  # the same for lower bounds, which can otherwise only be raised
   code: null  # file with your own risk rules and breakers (docs/own-risk.md)
 
 breakers:  # block new risk, never exits or stops; null: off

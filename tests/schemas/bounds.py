@@ -45,7 +45,7 @@ NUMBERS = {
         OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
         TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance
-        TradeApproved.target_distance""",
+        TradeApproved.target_distance TradeApproved.collar_price""",
     "size": """
         PlacementStarted.quantity
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity

@@ -47,7 +47,7 @@ def similar(one: bytes, others: Sequence[bytes], at_least_pct: int) -> list[bool
     if not others:
         return []
     vector = np.frombuffer(one, np.int8).astype(np.int64)
-    rows = np.frombuffer(b"".join(others), np.int8).reshape(-1, DIMENSIONS).astype(np.int64)
+    rows = np.frombuffer(b"".join(others), np.int8).reshape(-1, len(one)).astype(np.int64)
     product = (rows * vector).sum(axis=1)
     lengths = (rows * rows).sum(axis=1) * (vector * vector).sum()
     alike = (product > 0) & (10_000 * product * product >= at_least_pct * at_least_pct * lengths)

@@ -18,6 +18,9 @@ MODULES = frozenset(
 )
 """Modules that the core may import. None of them reads a clock, a file, a socket or a source of randomness."""
 
+PINNED_READ = ("agents/text/table.py", "pkgutil.get_data")
+"""The one exception: this module reads a file of the package, and refuses it unless it has the digest in the source."""
+
 OUTWARD_CALLS = frozenset(
     "__import__ breakpoint compile eval exec globals hash id input locals open print vars".split()
 )
@@ -48,7 +51,7 @@ def import_violations(source: Source) -> list[str]:
     return [
         f"{source.path}:{line}: the pure core may not import {name}"
         for line, name in imports(source)
-        if name.split(".")[0] not in MODULES
+        if name.split(".")[0] not in MODULES and (str(source.path), name) != PINNED_READ
     ]
 
 

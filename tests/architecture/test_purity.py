@@ -34,6 +34,7 @@ def test_schemas_and_agents_are_pure(check: Check, package: str) -> None:
         (import_violations, "import numpy, os.path"),
         (import_violations, "from pathlib import Path"),
         (import_violations, "import aiokafka"),
+        (import_violations, "from pkgutil import get_data"),
         (import_violations, "from importlib import import_module"),
         (call_violations, "open('prices.csv')"),
         (call_violations, "key = hash(event)"),

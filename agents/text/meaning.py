@@ -1,0 +1,48 @@
+"""Turns an English text into a vector of what it is about: the weighted sum of its words' rows in a table.
+
+All arithmetic is in integers, so every machine gets the same bytes. Opposites get nearly the same vector: use
+`agents.text.gist` to tell "approves" from "rejects".
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+import numpy as np
+
+from quorum.agents.text.disguise import cleaned, folded
+from quorum.agents.text.similarity import MAX_WORDS
+from quorum.agents.text.table import DIMENSIONS, LARGEST, table
+
+_LINK = re.compile(r"(?:https?://|www\.)[^ ]*")
+_WORD = re.compile("[a-z]{1,32}|[0-9]{1,32}")
+
+
+def normalized(text: str) -> str:
+    """Return a text in lower case, without disguises and links."""
+    return _LINK.sub("", folded(cleaned(text)))
+
+
+def embed(text: str) -> bytes:
+    """Return `DIMENSIONS` signed bytes, to be compared by their cosine; all zero if the text has no known word.
+
+    The principal components come first, so a prefix is a coarser embedding.
+    """
+    rows = [row for word in _WORD.findall(normalized(text))[:MAX_WORDS] for row in _pieces(word)]
+    packed = np.frombuffer(table().vectors, np.uint8).reshape(-1, DIMENSIONS // 2)[rows]
+    vectors = np.stack([packed >> 4, packed & 15], axis=2).reshape(-1, DIMENSIONS).astype(np.int64) - LARGEST
+    total = (vectors * np.frombuffer(table().weights, np.uint8)[rows, None]).sum(axis=0)
+    peak = max(int(np.abs(total).max()), 1)
+    return bytes(((127 * total + peak // 2) // peak).astype(np.int8))
+
+
+@lru_cache(maxsize=65_536)
+def _pieces(word: str) -> tuple[int, ...]:
+    """Return the rows of a word, taking the longest piece first (WordPiece). Every letter and digit has a row."""
+    rows, found, mark = table().rows, [], ""
+    while word:
+        end = next(end for end in range(len(word), 0, -1) if mark + word[:end] in rows)
+        found.append(rows[mark + word[:end]])
+        word, mark = word[end:], "##"
+    return tuple(found)

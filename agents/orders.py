@@ -157,7 +157,7 @@ class Orders(WorkingOrders):
     ) -> OrderRequested:
         """Request an order. `approval` is given only for an entry, and limits its notional and its lifetime."""
         key, role = self.book.instruments[order.index].id, order.role
-        limit = approval.limit_price if approval else None
+        limit = (approval.limit_price or approval.collar_price) if approval else None
         draft = OrderRequested(
             id="",
             key=key,

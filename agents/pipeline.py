@@ -38,6 +38,7 @@ from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.expiry import Expiry
+from quorum.agents.risk.hours import Hours
 from quorum.agents.risk.manual import Manual
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
@@ -92,6 +93,7 @@ class Desk(BulkDesk):
             *([self.rule] if self.rule else []),
             *([model] if model else []),
             self.strategy,
+            *([Hours(book, self.strategy)] if book.risk.hours else []),
             *([self.trades] if book.keeps_trades else []),
             *([own_risk] if own_risk else []),  # before risk: its breakers may deny the entry that is being sized
             risk,

@@ -233,14 +233,14 @@ class Strategy(Agent[StrategyState]):
         signal[ASKED] = 0
         if when is When.NEW_GROUNDS:
             signal[SPENT] = self.state.proposed[k]
-        elif when is When.EVENT:
+        elif when in (When.EVENT, When.OPEN):
             signal[RETRY_AT] = NEVER
         elif when is not When.NOT_REFUSED:
             may_grow = event.reason == "too small" and abs(self._terms(k, self.state.proposed[k]).position) < 1.0
-            self._rest(k, 1 if when is When.NEXT_BAR or may_grow else self._retry_bars)
+            self.rest(k, 1 if when is When.NEXT_BAR or may_grow else self._retry_bars)
         return ()
 
-    def _rest(self, k: int, bars: int) -> None:
+    def rest(self, k: int, bars: int) -> None:
         """Propose no entry until `bars` more bars have closed."""
         self.state.signals[k, RETRY_AT] = int(self._features.state.rows.item(k, f.BARS)) + bars
 
@@ -268,7 +268,7 @@ class Strategy(Agent[StrategyState]):
         """Pause after the venue has rejected an entry, so that it is not sent again on every bar."""
         order = self._orders.known(event.order)
         if order is not None and order.role == "entry" and not order.post_only:  # for those, it is routine
-            self._rest(self.listings[order.index][0], self._retry_bars)
+            self.rest(self.listings[order.index][0], self._retry_bars)
         return ()
 
     def on_position_changed(self, event: PositionChanged) -> tuple[Event, ...]:

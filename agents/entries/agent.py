@@ -18,7 +18,7 @@ from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.money import ZERO, exact, multiply, plain, subtract
 from quorum.agents.rules.order import OTHER, SIGN, Order
-from quorum.agents.rules.sizing import patience_s
+from quorum.agents.rules.sizing import before_close, patience_s
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import RiskSettings
@@ -163,6 +163,8 @@ class ScheduledOrders(Orders):
         price, priced_at = exact(market.rows.item(k, f.PRICE)), market.seen.item(k, f.SEEN_OCCURRED_AT)
         if not schedule.left:
             return self._end(cause, schedule, "filled")
+        if 0 < schedule.terms.closes_at <= cause.observed_at:
+            return self._end(cause, schedule, "the venue is closed")
         if cause.observed_at - priced_at > self._limits().max_price_age_s * NS_PER_S:
             return self._end(cause, schedule, "stale price")
         move = next_move(schedule, self._settings, self.book.instruments[k], price, is_working=child is not None)
@@ -176,12 +178,13 @@ class ScheduledOrders(Orders):
         """Request a child. A limit expires with the last step, so it does not outlast a desk that has crashed."""
         settings, limits = self._settings, self._limits()
         at_market = priced_at + patience_s(limits, self.book.features.bar_s) * NS_PER_S
+        expires_at = min(self._start_of(schedule, settings.steps) if child.limit else at_market, LATEST_NS)
         terms = replace(
             schedule.terms,
             quantity=child.quantity,
             limit_price=child.limit,
             place_by=cause.observed_at + limits.max_order_delay_s * NS_PER_S,
-            expires_at=min(self._start_of(schedule, settings.steps) if child.limit else at_market, LATEST_NS),
+            expires_at=before_close(expires_at, schedule.terms.closes_at),
         )
         requests = self._enter(cause, terms, part_of=schedule.terms.quantity)
         schedule.child, schedule.limit, schedule.sent_in = requests[-1].id, child.limit, schedule.step

@@ -113,6 +113,8 @@ def _child(
     terms, lot, price = schedule.terms, instrument.lot_size, limit or market
     if denial := passed_level(replace(terms, limit_price=limit), float(market), SIGN[terms.side]):
         return End(denial.reason)
+    if terms.collar_price and _is_worse(price, terms.collar_price, SIGN[terms.side]):
+        return End("outside the price collar")
     rest = schedule.left
     if terms.max_notional is not None:
         used = max(schedule.paid, multiply(schedule.filled, price))

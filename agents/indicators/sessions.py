@@ -51,20 +51,25 @@ def _sunday_from(day: int) -> int:
     return (day + (3 - day) % 7) * DAY_S
 
 
-@indicator
-def _local_time(bar: Bar, last: float, offset_s: int, saving: int) -> float:
-    winter = bar.time + offset_s
+def to_local(time: float, offset_s: int, saving: int) -> float:
+    """Return the local time for a time in UTC, both in s. `offset_s` is the zone's in winter."""
+    winter = time + offset_s
     if saving == NEVER:
         return winter
-    years = (4 * int(bar.time // DAY_S) + 2) // 1_461  # four years have 1,461 days
+    years = (4 * int(time // DAY_S) + 2) // 1_461  # four years have 1,461 days
     march = (1_461 * years + 2) // 4 + 59
     april, november = march + 31, march + 245
     if saving == EUROPEAN:
-        is_summer = _sunday_from(april - 7) <= bar.time - HOUR_S < _sunday_from(november - 7)
+        is_summer = _sunday_from(april - 7) <= time - HOUR_S < _sunday_from(november - 7)
     else:
         begins, ends = (march + 7, november) if 1970 + years >= AMERICAN_REFORM else (april, november - 7)
         is_summer = _sunday_from(begins) + 2 * HOUR_S <= winter < _sunday_from(ends) + HOUR_S
     return winter + HOUR_S if is_summer else winter
+
+
+@indicator
+def _local_time(bar: Bar, last: float, offset_s: int, saving: int) -> float:
+    return to_local(bar.time, offset_s, saving)
 
 
 def local_time(zone: str, start: float) -> Any:

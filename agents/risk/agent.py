@@ -14,6 +14,7 @@ import msgspec
 from quorum.agents.agent import NEVER, Agent, Handler, Moves, State
 from quorum.agents.orders import Orders
 from quorum.agents.risk.checks.entry import Standing
+from quorum.agents.risk.checks.room import unhedged_sides
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.money import CENT, ZERO, multiply, plain, to_cent, to_tick
@@ -32,6 +33,7 @@ from quorum.agents.rules.sizing import (
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -105,6 +107,7 @@ class Risk(Agent[RiskState]):
             BookChanged: self.on_book_changed,
             ClockTicked: self.on_clock_ticked,
             TradeApproved: self.on_trade_approved,
+            PositionChanged: self.on_position_changed,
         }
 
     # Operators
@@ -226,6 +229,13 @@ class Risk(Agent[RiskState]):
             self.state.orders_today = self.state.orders_today + 1 if day == self.state.day else 1
             self.state.day = day
         return ()
+
+    def on_position_changed(self, event: PositionChanged) -> list[Event]:
+        """Cancel the entries in flight that only a hedge had kept within the limit on net exposure."""
+        if self.limits.max_net_exposure_pct is None:
+            return []
+        sides, cancel = unhedged_sides(self._sizer.facts, event.order), self._orders.cancel_entries
+        return [answer for side in sides for answer in cancel(event, "max_net_exposure_pct", None, side)]
 
     # Manual trades
 

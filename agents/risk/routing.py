@@ -28,6 +28,8 @@ MAX_LAG_NS = 5 * NS_PER_S
 BAR_WAIT_NS = NS_PER_S
 """How long an entry waits for bars of other venues that closed at the same time as the signal's."""
 _WAITING = Denial("waiting for the other venues' bars")
+_LASTING = {"the venue is closed": 1, "restricted": 2, "not shortable": 3}
+"""If no listing can take an entry, the reason that ends soonest decides when it is proposed again."""
 
 
 class RouterState(State, kw_only=True):
@@ -69,7 +71,7 @@ class Router(Agent[RouterState]):
         routes = {k: self._route(k, side, denial) for k, denial in denials.items()}
         if able := [k for k in listings if denials[k] is None]:
             return min(able, key=lambda k: multiply(routes[k].net_price, side)), tuple(routes.values())
-        return min(filter(None, denials.values()), key=lambda denial: denial.reason == "not shortable")
+        return min(filter(None, denials.values()), key=lambda denial: _LASTING.get(denial.reason, 0))
 
     def _denial(self, event: TradeProposed, k: int) -> Denial | None:
         """Return why a listing cannot take an entry, or None."""

@@ -32,6 +32,12 @@ Reason = Literal[
     "the instrument is closing",
     "price below one tick",
     "too many orders",
+    "restricted",
+    "the venue is closed",
+    "too many open orders",
+    "outside the price collar",
+    "too little reward for the risk",
+    "too close to liquidation",
     "too small",
     "risk rule",
     "risk rule failed",
@@ -61,6 +67,8 @@ def limits_with(limits: RiskSettings, changes: Mapping[str, float]) -> RiskSetti
     for name in sorted(changes.keys() - permitted(limits, changes).keys()):
         way = "fall" if is_lower_bound(name) else "rise"
         raise msgspec.ValidationError(f"the book lets {name} {way} to {loosest(limits, name):g} at most")
+    if "collar_mid_bps" in changes and limits.collar_mid_bps is None:
+        raise msgspec.ValidationError("collar_mid_bps needs quotes, which are kept only if the book's file sets it")
     whole = {name: int(value) if value.is_integer() else value for name, value in changes.items()}
     return msgspec.convert(msgspec.structs.asdict(limits) | whole, RiskSettings)
 
@@ -87,6 +95,11 @@ def patience_s(limits: RiskSettings, bar_s: int) -> int:
     return max(limits.max_price_age_s, BARS_TO_FILL * bar_s)
 
 
+def before_close(expires_at: int, closes_at: int) -> int:
+    """Return an entry's expiry, but at most the last instant before its venue closes. 0 means that it never closes."""
+    return min(expires_at, closes_at - 1) if closes_at else expires_at
+
+
 class Sizing(msgspec.Struct, kw_only=True):
     """An entry that is being cut to its limits, or a trade that awaits a person's confirmation."""
 
@@ -111,6 +124,8 @@ class Sizing(msgspec.Struct, kw_only=True):
     """Quantity that a manual trade closes first."""
     routes: tuple[Route, ...] = ()
     checks: tuple[Checked, ...] = ()
+    collar_price: Decimal | None = None
+    closes_at: int = 0
 
     @property
     def request(self) -> str:
@@ -138,12 +153,14 @@ def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int,
         target_distance=sizing.target_distance,
         max_notional=sizing.max_notional,
         place_by=place_by,
-        expires_at=expires_at,
+        expires_at=before_close(expires_at, sizing.closes_at),
         limit_price=sizing.limit_price,
         request=sizing.request,
         style="" if style == "market" or sizing.limit_price else style,
         routes=sizing.routes,
         checks=sizing.checks,
+        collar_price=sizing.collar_price,
+        closes_at=sizing.closes_at,
     )
 
 
@@ -183,6 +200,8 @@ class Bound(msgspec.Struct, frozen=True):
     reason: str = ""
     after: Callable[[Decimal], Decimal | None] | None = None
     """Returns what the limit measures once an entry of some notional has filled; None if that is infinite."""
+    is_notional: bool = True
+    """False for a limit on the quantity, which no fill price can break."""
 
 
 def cut_to_limits(
@@ -206,7 +225,7 @@ def cut_to_limits(
         limit, value = (clamps[-1].limit, clamps[-1].value) if clamps else (smallest, getattr(instrument, smallest))
         why = clamps[-1].reason if clamps else ""
         return Denial("too small", limit, str(value), why or str(to_cent(notional)))
-    return quantity, plain(min([bound.most for bound in bounds]))
+    return quantity, plain(min([bound.most for bound in bounds if bound.is_notional]))
 
 
 def level_on_tick(price: Decimal | None, tick: Decimal, side: int) -> Decimal | None:
@@ -253,6 +272,7 @@ class When(Enum):
     NEXT_BAR = "with the next bar"
     LATER = "after an hour, or once a position has changed"
     EVENT = "once a position has changed, a breaker resets, an operator resumes the book, or a limit changes"
+    OPEN = "once the venue is open"
     NEW_GROUNDS = "once the rule has turned in between, or there is a new vote"
     NOT_REFUSED = "nothing was refused"
 
@@ -269,6 +289,12 @@ RECONSIDERED: dict[Reason, When] = {
     "the instrument is closing": When.NEXT_BAR,
     "price below one tick": When.LATER,
     "too many orders": When.LATER,
+    "restricted": When.EVENT,
+    "the venue is closed": When.OPEN,
+    "too many open orders": When.NEXT_BAR,
+    "outside the price collar": When.NEXT_BAR,
+    "too little reward for the risk": When.LATER,
+    "too close to liquidation": When.LATER,
     "too small": When.LATER,
     "risk rule": When.NEXT_BAR,
     "risk rule failed": When.EVENT,

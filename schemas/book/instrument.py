@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from decimal import Decimal
 from typing import Annotated, Literal
 
@@ -45,19 +46,29 @@ class Instrument(Section, frozen=True, kw_only=True):
     @property
     def expires_at(self) -> int:
         """The expiry in ns; 0 if there is none, or no such time."""
-        if not self.expiry:
+        days = day_of(self.expiry[:10]) if self.expiry else None
+        if days is None:
             return 0
-        year, month, day, hour, minute, second = map(int, re.findall(r"\d+", self.expiry))
-        months = (31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
-        if not (1 <= month <= len(months) and 1 <= day <= months[month - 1]):
-            return 0
-        days = sum(months[: month - 1], start=(year - 1970) * 365 + (year - 1969) // 4) + day - 1
+        hour, minute, second = map(int, self.expiry[11:19].split(":"))
         return (((days * 24 + hour) * 60 + minute) * 60 + second) * NS_PER_S
 
     @property
     def closes_at(self) -> int:
         """When the book leaves a future, in ns; 0 for other instruments."""
         return self.expires_at - self.close_before_expiry_min * NS_PER_MIN if self.expiry else 0
+
+    def is_among(self, names: Container[str]) -> bool:
+        """Return whether `names` has the instrument's id, or its symbol without the venue."""
+        return self.id in names or self.id.partition("@")[0] in names
+
+
+def day_of(date: str) -> int | None:
+    """Return a date before 2100, such as `2024-03-15`, in days since 1970; None if there is no such day."""
+    year, month, day = map(int, date.split("-"))
+    months = (31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
+    if not (1 <= month <= len(months) and 1 <= day <= months[month - 1]):
+        return None
+    return sum(months[: month - 1], start=(year - 1970) * 365 + (year - 1969) // 4) + day - 1
 
 
 def implied_by(instrument: str) -> dict[str, str]:

@@ -12,6 +12,7 @@ from quorum.schemas.values import record_test
 
 FILE_DEFAULTS: dict[str, object] = {
     "features.regime_bars": 1000,
+    "risk.log_checks": True,
 }
 """Defaults that only a book's file gets, by the setting's dotted path.
 

@@ -2,10 +2,57 @@
 
 from __future__ import annotations
 
-from typing import Annotated, get_type_hints
+from typing import Annotated, Literal, get_args, get_type_hints
+
+from msgspec import Meta
 
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.settings import MANY, Count, Money, Percent, Quantity, Seconds, Section, Weight
+from quorum.schemas.book.settings import (
+    MANY,
+    Count,
+    Money,
+    Names,
+    Percent,
+    PercentOfAll,
+    Quantity,
+    Seconds,
+    Section,
+    Weight,
+    within,
+)
+
+Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
+WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
+Zone = Literal[
+    "UTC", "America/New_York", "America/Chicago", "Europe/London", "Europe/Berlin", "Asia/Tokyo", "Asia/Hong_Kong"
+]
+Collar = Annotated[float, within(0.01, 5_000, always=True)]
+"""In basis points."""
+_TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"
+Date = Annotated[str, Meta(pattern=r"^(19|20)\d\d-\d\d-\d\d$(?!\n)")]
+TimeOfDay = Annotated[str, Meta(pattern=rf"^{_TIME}$(?!\n)")]
+Session = Annotated[str, Meta(pattern=rf"^{_TIME}-({_TIME}|24:00)$(?!\n)")]
+
+
+class TradingHours(Section, frozen=True, kw_only=True):
+    """When a venue takes entries, in its local time. A session belongs to the day on which it ends."""
+
+    zone: Zone = "UTC"
+    sessions: Annotated[tuple[Session, ...], Meta(min_length=1)]
+    """Such as `09:30-16:00`. `17:00-16:00` begins on the evening before."""
+    days: Annotated[tuple[Weekday, ...], Meta(min_length=1)] = WEEKDAYS[:5]
+    holidays: Annotated[tuple[Date, ...], MANY] = ()
+    early_closes: Annotated[dict[Date, TimeOfDay], MANY] = {}
+    utc_offsets: Annotated[dict[Date, Annotated[float, within(-12, 14, always=True)]], MANY] = {}
+    """Hours ahead of UTC from each date on, instead of the zone's: for other zones, or after a change in the law."""
+
+
+class Group(Section, frozen=True, kw_only=True):
+    """Instruments that move together."""
+
+    instruments: Names
+    max_exposure_pct: Percent
+    """Maximum gross notional of their positions."""
 
 
 class RiskSettings(Section, frozen=True, kw_only=True):
@@ -19,6 +66,29 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     max_position_pct: Percent = 25.0
     max_exposure_pct: Percent = 100.0
     """Maximum gross notional of all positions."""
+    max_net_exposure_pct: Percent | None = None
+    """Maximum difference between the notional of long and of short positions."""
+    groups: Annotated[dict[Annotated[str, Meta(pattern=r"^[\w-]{1,40}$(?!\n)")], Group], Meta(max_length=50)] = {}
+    max_quantity: Annotated[dict[str, Quantity], MANY] = {}
+    """Largest position by instrument. Here, in `groups` and in `restricted`, a symbol stands for all its listings."""
+    min_cash_pct: PercentOfAll | None = None
+    """Cash that must stay free after an entry and its fee. With 0, the book borrows nothing."""
+    max_initial_margin_pct: Percent | None = None
+    max_maintenance_margin_pct: Percent | None = None
+    min_liquidation_distance_pct: PercentOfAll | None = None
+    """Move against all perpetuals and futures at once that the account must survive, in percent of their prices."""
+    min_reward_to_risk: Weight | None = None
+    """Distance to the target over distance to the stop. An entry that lacks either fails."""
+    collar_last_bps: Collar | None = None
+    """Maximum distance of an entry's price from the last price. It also bounds the price of each fill."""
+    collar_mid_bps: Collar | None = None
+    """The same from the middle of bid and ask. An entry without a fresh quote fails."""
+    hours: dict[str, TradingHours] = {}
+    """By venue. Other venues never close."""
+    restricted: Names = ()
+    """Instruments in which nothing may be opened. Open positions keep their stops and exits."""
+    max_open_orders: Count | None = None
+    """Maximum number of entries that are working at once. Exits, stops and targets do not count."""
     max_order_notional: Money | None = None
     max_orders_per_day: Count | None = None
     max_price_age_s: Seconds = 300

@@ -107,6 +107,19 @@ risk:  # percentages are of equity
   scale_by_conviction: true  # trade smaller at lower confidence
   max_position_pct: 25.0  # per instrument
   max_exposure_pct: 50.0  # gross, over all instruments
+  max_net_exposure_pct: null  # long less short; docs/risk.md explains every check
+  groups: {{}}  # limits on instruments that move together
+  max_quantity: {{}}  # largest position, by instrument
+  min_cash_pct: null  # cash that stays free; 0: never borrow
+  max_initial_margin_pct: null  # for perpetuals and futures
+  max_maintenance_margin_pct: null  # likewise
+  min_liquidation_distance_pct: null  # price move that the account must survive
+  min_reward_to_risk: null  # distance to the target over distance to the stop
+  collar_last_bps: null  # no entry further from the last price
+  collar_mid_bps: null  # nor from the mid; needs quotes
+  hours: {{}}  # sessions and holidays, by venue
+  restricted: []  # instruments in which nothing is opened
+  max_open_orders: null  # entries that are working at once
   max_order_notional: null  # in {currency}; null: no limit
   max_orders_per_day: 100  # null: no limit
   max_price_age_s: {max_price_age_s}  # no entry on an older price

@@ -1,1 +1,1 @@
-"""The pre-trade checks. `table` lists them, `conditions` and `room` measure, and `run` applies them to an entry."""
+"""The pre-trade checks. `table` lists them, `conditions`, `prices` and `room` measure, and `run` applies them."""

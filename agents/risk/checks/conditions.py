@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
+
 from quorum.agents.risk.checks.entry import TRIAL, Entry, Reading
-from quorum.agents.rules.sizing import Sizing, passed_level
-from quorum.schemas.base import NS_PER_S
+from quorum.agents.rules.margin import Holding, cushion, price_after
+from quorum.agents.rules.money import ZERO, divide, figure, multiply, subtract
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 FAILED = Reading(passed=False)
 
@@ -23,6 +26,33 @@ def breaker(entry: Entry) -> Reading | None:
     """Fail while a breaker halts the book or the instrument."""
     rule = entry.facts.breakers.halts(entry.index)
     return Reading(passed=False, limit=rule) if rule else None
+
+
+def daily_loss(entry: Entry) -> Reading:
+    """Measure the loss since midnight UTC. Its breaker decides, because that watches every price."""
+    breakers, most = entry.facts.breakers, entry.facts.book.breakers.max_daily_loss_pct
+    return Reading(breakers.halts(entry.index) != "daily_loss", f"{most:g}", f"{breakers.daily_loss_pct():.4f}")
+
+
+def drawdown(entry: Entry) -> Reading:
+    """Measure the loss since the peak of equity. Its breaker decides, too."""
+    breakers, most = entry.facts.breakers, entry.facts.book.breakers.max_drawdown_pct
+    return Reading(breakers.halts(entry.index) != "drawdown", f"{most:g}", f"{breakers.drawdown_pct():.4f}")
+
+
+def restricted(entry: Entry) -> Reading:
+    """Fail for an instrument on the restricted list."""
+    is_listed = entry.instrument.is_among(entry.facts.limits.restricted)
+    return Reading(not is_listed, value="listed" if is_listed else "not listed")
+
+
+def hours(entry: Entry) -> Reading | None:
+    """Fail outside the sessions of the instrument's venue."""
+    if entry.calendar is None:
+        return None
+    closes_at = entry.calendar.closes_at(entry.now)
+    minutes = -((entry.now - (closes_at or entry.calendar.next_open(entry.now))) // NS_PER_MIN)
+    return Reading(closes_at > 0, value=f"{'closes' if closes_at else 'opens'} in {minutes} min")
 
 
 def contract(entry: Entry) -> Reading | None:
@@ -78,20 +108,20 @@ def orders_today(entry: Entry) -> Reading:
     return Reading(count < most, most, count)
 
 
-def stop(entry: Entry) -> Reading | None:
-    """Fail if the entry would be stopped out as it fills."""
-    return _level(entry, "stop_price") if entry.terms.stop_price else None
+def open_orders(entry: Entry) -> Reading:
+    """Count the entries that are working, each once, however many child orders it takes."""
+    most, state = entry.facts.exact["max_open_orders"], entry.facts.orders.state
+    count = len({*state.schedules, *(order.approval for order in state.working.values() if order.role == "entry")})
+    return Reading(count < most, most, count)
 
 
-def target(entry: Entry) -> Reading | None:
-    """Fail if the market is already beyond the entry's target."""
-    return _level(entry, "target_price") if entry.terms.target_price else None
-
-
-def _level(entry: Entry, name: str) -> Reading | None:
-    terms = entry.terms
-    market = float(entry.price) if isinstance(terms, Sizing) or entry.standing is TRIAL else terms.price
-    found = passed_level(terms, market, entry.side)
-    if found is None or found.limit != name:
+def isolated_distance(entry: Entry) -> Reading | None:
+    """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
+    instrument, price = entry.instrument, entry.price
+    if instrument.kind == "spot" or instrument.margin_mode == "cross" or not price:
         return None
-    return Reading(passed=False, limit_value=found.limit_value, value=found.value)
+    new = Holding(instrument, Decimal(entry.side), multiply(multiply(price, instrument.multiplier), entry.side), price)
+    parts = (part for part in (new, entry.facts.holding(entry.index)) if multiply(part.quantity, entry.side) > ZERO)
+    move = min(multiply(subtract(price, price_after(part, cushion(part, ZERO, ()))), entry.side) for part in parts)
+    least, distance = entry.facts.exact["min_liquidation_distance_pct"], divide(multiply(move, 100), price)
+    return Reading(distance >= least, figure(least), figure(distance))

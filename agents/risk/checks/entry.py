@@ -11,6 +11,7 @@ from quorum.agents.breakers import Breakers
 from quorum.agents.features import Features
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
+from quorum.agents.risk.checks.calendar import Calendar
 from quorum.agents.rules.margin import Holding
 from quorum.agents.rules.money import ZERO
 from quorum.agents.rules.sizing import Sizing
@@ -69,6 +70,7 @@ class Entry(msgspec.Struct):
     price: Decimal
     equity: Decimal
     """What percentages refer to: the portfolio's equity, but at least zero."""
+    calendar: Calendar | None
     held: Decimal = ZERO
     """Notional that is held or in flight on this side of the instrument."""
     passed: list[Checked] = []

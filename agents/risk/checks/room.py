@@ -6,10 +6,10 @@ entry's own instrument, which the same proposal closes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from decimal import Decimal
 
-from quorum.agents.risk.checks.entry import Entry
+from quorum.agents.risk.checks.entry import Entry, Facts
 from quorum.agents.rules.margin import available, largest_entry
 from quorum.agents.rules.money import (
     COST_STEP,
@@ -22,8 +22,13 @@ from quorum.agents.rules.money import (
     multiply,
     percent_of,
     subtract,
+    to_step,
+    total,
 )
+from quorum.agents.rules.order import SIGN
 from quorum.agents.rules.sizing import Bound
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.events.execution import Side
 
 HUNDRED = Decimal(100)
 
@@ -39,6 +44,51 @@ def gross(entry: Entry, name: str) -> Iterable[Bound]:
     for _, notional in _others(entry):
         used = add(used, notional)
     return (_share(entry, name, entry.facts.exact[name], used),)
+
+
+def net(entry: Entry, name: str) -> Iterable[Bound]:
+    """Bound the notional on the entry's side less that of the hedges."""
+    others = total(_leaning(entry.facts, k, entry.side) for k, _ in _others(entry))
+    return (_share(entry, name, entry.facts.exact[name], add(others, entry.held)),)
+
+
+def _leaning(facts: Facts, k: int, side: int) -> Decimal:
+    """Return the most that an instrument may add to a side. A hedge counts once it has filled, and until it exits."""
+    quantity, orders = facts.orders.open_on(k, side), facts.orders
+    exits = total(order.left for order in orders.under_way(k) if order.role == "exit" and SIGN[order.side] == side)
+    hedge = max(subtract(multiply(facts.portfolio.quantity(k), -side), exits), ZERO)
+    return multiply(subtract(quantity, hedge), facts.portfolio.unit(k))
+
+
+def unhedged_sides(facts: Facts, filled: str) -> list[Side]:
+    """Return the sides that are beyond the limit on net exposure after a fill of this order has shrunk a position."""
+    order, everything = facts.orders.known(filled), range(len(facts.book.instruments))
+    if order and order.role == "entry":
+        return []
+    most = percent_of(facts.portfolio.equity(), facts.exact["max_net_exposure_pct"])
+    sides = [order.side] if order else list(SIGN)
+    return [side for side in sides if total(_leaning(facts, k, SIGN[side]) for k in everything) > most]
+
+
+def groups(entry: Entry, name: str) -> Iterator[Bound]:
+    """Bound the gross notional of each group that the instrument is in. A hedge earns no credit here."""
+    for label, group in entry.facts.limits.groups.items():
+        if _is_named(entry, entry.index, group.instruments):
+            others = total(notional for k, notional in _others(entry) if _is_named(entry, k, group.instruments))
+            yield _share(entry, f"{name}.{label}", exact(group.max_exposure_pct), add(others, entry.held))
+
+
+def quantity(entry: Entry, name: str) -> Iterator[Bound]:
+    """Bound the position in units of the instrument."""
+    unit, limits = multiply(entry.price, entry.instrument.multiplier), entry.facts.limits.max_quantity
+    if most := min((most for key, most in limits.items() if _is_named(entry, entry.index, [key])), default=None):
+        room = subtract(multiply(most, unit), entry.held)
+        yield Bound(name, most, room, after=lambda notional: divide(add(entry.held, notional), unit), is_notional=False)
+
+
+def _is_named(entry: Entry, k: int, names: Container[str]) -> bool:
+    """Return whether one of an instrument's listings is named, so that routing is no way around a limit."""
+    return any(entry.facts.book.instruments[each].is_among(names) for each in entry.facts.orders.listings[k])
 
 
 def order(entry: Entry, name: str) -> Iterable[Bound]:
@@ -57,6 +107,71 @@ def leverage(entry: Entry, name: str) -> Iterable[Bound]:
         return divide(notional, left) if left > ZERO else None
 
     return (Bound(name, Decimal(instrument.leverage), floor_to_step(most, COST_STEP), after=after),)
+
+
+def cash(entry: Entry, name: str) -> Iterable[Bound]:
+    """Bound what the entry and its fee take from free cash. A short sale on spot ties up its whole notional."""
+    least, free = entry.facts.exact[name], subtract(_free(entry), _fees_due(entry))
+    rate = add(_initial(entry.instrument), _fee(entry, entry.index))
+    most = floor_to_step(divide(subtract(free, percent_of(entry.equity, least)), rate), COST_STEP)
+    return (Bound(name, least, most, after=lambda size: _pct(subtract(free, multiply(size, rate)), entry.equity)),)
+
+
+def initial_margin(entry: Entry, name: str) -> Iterator[Bound]:
+    """Bound the initial margin of all perpetuals and futures, at their last prices."""
+    return _margin(entry, name, _initial)
+
+
+def maintenance_margin(entry: Entry, name: str) -> Iterator[Bound]:
+    """Bound their maintenance margin."""
+    return _margin(entry, name, _maintenance)
+
+
+def _margin(entry: Entry, name: str, rate_of: Callable[[Instrument], Decimal]) -> Iterator[Bound]:
+    if entry.instrument.kind != "spot":
+        limit, rate, listed = entry.facts.exact[name], rate_of(entry.instrument), entry.facts.book.instruments
+        sizes = (*_others(entry), (entry.index, entry.held))
+        used = total(multiply(size, rate_of(listed[k])) for k, size in sizes if listed[k].kind != "spot")
+        most = to_step(divide(subtract(percent_of(entry.equity, limit), used), rate), COST_STEP)
+        yield Bound(name, limit, most, after=lambda size: _pct(add(used, multiply(size, rate)), entry.equity))
+
+
+def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
+    """Bound the entry so that the account survives a move against all of its cross positions at once.
+
+    The distance is the margin above maintenance over what a move of 100 % would take of it. Spot and isolated entries
+    are bounded too, since they take their cash from the same account.
+    """
+    facts, instrument, least = entry.facts, entry.instrument, entry.facts.exact[name]
+    spare, at_risk = subtract(_free(entry), _fees_due(entry)), ZERO
+    for k, size in (*_others(entry), (entry.index, entry.held)):
+        if facts.holding(k).is_cross:
+            other, side = facts.book.instruments[k], -1 if facts.orders.open_on(k, -1) else 1
+            spare = add(spare, multiply(size, subtract(_initial(other), _maintenance(other))))
+            at_risk = add(at_risk, multiply(size, _loss(other, side)))
+    is_cross = facts.holding(entry.index).is_cross
+    takes = add(_maintenance(instrument) if is_cross else _initial(instrument), _fee(entry, entry.index))
+    risks = _loss(instrument, entry.side) if is_cross else ZERO
+
+    def after(size: Decimal) -> Decimal | None:
+        return _pct(subtract(spare, multiply(size, takes)), add(at_risk, multiply(size, risks)))
+
+    if at_risk or risks:
+        most = divide(subtract(spare, percent_of(at_risk, least)), add(takes, percent_of(risks, least)))
+        yield Bound(name, least, floor_to_step(most, COST_STEP), after=after)
+
+
+def _initial(instrument: Instrument) -> Decimal:
+    return divide(1, instrument.leverage)
+
+
+def _maintenance(instrument: Instrument) -> Decimal:
+    return divide(exact(instrument.maintenance_margin_pct), HUNDRED)
+
+
+def _loss(instrument: Instrument, side: int) -> Decimal:
+    """Return the spare margin that an adverse move takes per unit: the loss, and the change in maintenance margin."""
+    return subtract(1, multiply(_maintenance(instrument), side))
 
 
 def _share(entry: Entry, name: str, limit: Decimal, used: Decimal) -> Bound:
@@ -81,6 +196,12 @@ def _fee(entry: Entry, k: int) -> Decimal:
     """Return the taker fee of the `k`-th instrument per unit of notional."""
     book = entry.facts.book
     return divide(exact(book.venue.at(book.instruments[k].id).taker_bps), 10_000)
+
+
+def _fees_due(entry: Entry) -> Decimal:
+    """Return the fees of the entries in flight, and of the exit if this entry reverses a position."""
+    closed = ZERO if entry.held else magnitude(entry.facts.holding(entry.index).value)
+    return total(multiply(size, _fee(entry, k)) for k, size in (*_unfilled(entry), (entry.index, closed)))
 
 
 def _unfilled(entry: Entry) -> Iterator[tuple[int, Decimal]]:

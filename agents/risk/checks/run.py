@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from quorum.agents.own_risk.agent import OwnRisk
+from quorum.agents.risk.checks.calendar import calendars
 from quorum.agents.risk.checks.entry import Entry, Facts, Standing
+from quorum.agents.risk.checks.prices import collar_price
 from quorum.agents.risk.checks.table import CHECKS, Reduces, Rejects
 from quorum.agents.rules.money import ZERO, add, divide, figure, multiply, plain
 from quorum.agents.rules.order import SIGN
@@ -22,8 +24,11 @@ class Checks:
     def __init__(self, facts: Facts) -> None:
         """Select the rows. Build another when the limits change."""
         self.facts, self._logs = facts, facts.limits.log_checks
+        self._calendars = calendars(facts.book)
+        facts.features.keeps_quotes |= bool(facts.book.risk.collar_last_bps or facts.book.risk.collar_mid_bps)
         rows = [row for row in CHECKS if row.only is None or row.only(facts.book)]
-        rows = [row for row in rows if getattr(facts.limits, row.setting, True) not in (None, (), {})]
+        settings = asdict(facts.book.breakers) | asdict(facts.limits)
+        rows = [row for row in rows if settings.get(row.setting, True) not in (None, (), {})]
         self._rejecting = [row for row in rows if isinstance(row, Rejects)]
         self._reducing = [row for row in rows if isinstance(row, Reduces)]
 
@@ -33,7 +38,7 @@ class Checks:
         """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
         facts, side = self.facts, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
         instrument, equity = facts.book.instruments[index], max(facts.portfolio.equity(), ZERO)
-        entry = Entry(facts, standing, terms, now, index, instrument, side, price, equity)
+        entry = Entry(facts, standing, terms, now, index, instrument, side, price, equity, self._calendars[index])
         if quantity := facts.orders.open_on(index, side):
             entry.held = multiply(quantity, multiply(price, instrument.multiplier))
         failed: list[Checked] = []
@@ -69,6 +74,8 @@ class Checks:
             return replace(cut, checks=tuple(_without_room(entry, bounds))) if self._logs else cut
         sizing.quantity, room = cut
         sizing.max_notional = plain(add(room, entry.held)) if entry.held else room
+        sizing.collar_price = collar_price(entry)
+        sizing.closes_at = entry.calendar.closes_at(entry.now) if entry.calendar else 0
         if self._logs:
             size = multiply(sizing.quantity, unit)
             sizing.checks = (

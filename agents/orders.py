@@ -36,6 +36,7 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, RulesChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
 from quorum.schemas.events.execution import (
+    PARTIAL_EXITS,
     CancelRequested,
     OrderAccepted,
     OrderCanceled,
@@ -108,6 +109,7 @@ class Orders(WorkingOrders):
             return self._enter(event, event)
         index = self.index_of[event.instrument]
         order = Order(index=index, role="exit", side=event.side, quantity=event.quantity, approval=event.id)
+        order.exit_kind = event.exit_kind
         answers = self.cancel_entries(event, "another side is called for", index, OTHER[event.side])
         return [*answers, self._request(event, order)]
 
@@ -119,7 +121,7 @@ class Orders(WorkingOrders):
             side=terms.side,
             quantity=terms.quantity,
             approval=terms.id,
-            part_of=part_of,
+            part_of=add(terms.adds_to, part_of or terms.quantity) if terms.adds_to else part_of,
             post_only=terms.limit_price is not None and self.book.execution.style in ("post_only", "chase"),
         )
         levels: tuple[tuple[OrderRole, Levels], ...] = (
@@ -148,6 +150,7 @@ class Orders(WorkingOrders):
                     quantity=entry.quantity,
                     approval=entry.approval,
                     protects=entry_id,
+                    exit_kind=levels.kind,
                 )
                 answers.append(self._request(cause, order, levels))
         return answers
@@ -178,6 +181,8 @@ class Orders(WorkingOrders):
             place_by=approval.place_by if approval else 0,
             expires_at=approval.expires_at if approval else 0,
             post_only=order.post_only,
+            replaces=order.replaces,
+            exit_kind=order.exit_kind,
         )
         request = self.derive(draft, cause)
         self.state.working[request.id] = order
@@ -312,8 +317,10 @@ class Orders(WorkingOrders):
             return [self._broken_promise(event, event.order)]
         index, held = order.index, self._portfolio.quantity(order.index)
         self._turn(index, held)
-        if order.role == "entry":
-            return self._cancel_idle(event, index, held)
+        return self._cancel_idle(event, index, held) if order.role == "entry" else self._replace_ended(event, order)
+
+    def _replace_ended(self, event: OrderRejected | OrderCanceled | OrderExpired, order: Order) -> list[Event]:
+        held = self._portfolio.quantity(order.index)
         if order.canceling or held * SIGN[order.side] >= ZERO or self._is_closed_child(order.protects):
             return []
         if type(event) is OrderCanceled and event.reason == TOO_SMALL_ALONE and order.role in PROTECTIVE:
@@ -322,27 +329,29 @@ class Orders(WorkingOrders):
         answers = self._close_again(event, order) if entry is None else self._protect(event, order.protects, entry)
         if not answers and order.role != "target":
             text = f"the {order.role} of {event.key} ended ({type(event).__name__}), and the position is still open"
-            answers.append(self.emit(AlertRaised, event, event.key, severity="critical", text=text))
+            severity = "warning" if order.exit_kind in PARTIAL_EXITS else "critical"
+            answers.append(self.emit(AlertRaised, event, event.key, severity=severity, text=text))
         return answers
 
     def _close_together(self, cause: Event, ended: Order, held: Decimal) -> list[Event]:
         """Request one exit for a position whose lots are each below the venue's minimum, unless it has one."""
         answers = self.cancel_entries(cause, f"its {ended.role} has triggered", ended.index, OTHER[ended.side])
-        exits = (each for each in self.state.working.values() if each.index == ended.index and each.role == "exit")
+        exits = (each for each in self.state.working.values() if each.index == ended.index and each.closes_all)
         if all(each.quantity < add(each.filled, held) for each in exits):
             answers += self._close_again(cause, ended)
         return answers
 
     def _close_again(self, cause: Event, ended: Order) -> list[Event]:
-        """Request another exit for the position that the last exit left open."""
-        attempts = ended.attempts.get("exit", 1)
+        """Request another exit for what the last one has failed to close."""
+        attempts, held = ended.attempts.get("exit", 1), magnitude(self._portfolio.quantity(ended.index))
         if attempts >= MAX_ATTEMPTS:
             return []
         order = Order(
             index=ended.index,
             role="exit",
             side=ended.side,
-            quantity=magnitude(self._portfolio.quantity(ended.index)),
+            quantity=min(held, ended.left) if ended.exit_kind in PARTIAL_EXITS else held,
+            exit_kind=ended.exit_kind,
             approval=ended.approval,
             attempts={"exit": attempts + 1},
         )

@@ -41,6 +41,8 @@ NOT_AMENDED = (
     "The rule changed the size, stop or target of a position that was already open. An open position keeps those of"
     " its entry; to trail a stop, return FLAT when the price reaches it."
 )
+"""Recorded logs contain these words."""
+HOW_TO_AMEND = f"{NOT_AMENDED} With `exits.follow_rule: true`, the book follows its stop and its size."
 
 
 class OwnRuleState(State, kw_only=True):
@@ -91,7 +93,7 @@ class OwnRule(Agent[OwnRuleState]):
 
     def next_row(self, frame: Frame, lo: int) -> int:
         """Return the first row from `lo` on that may need an answer."""
-        return self.ahead.next_row(frame, lo, any_change=not self.state.has_warned)
+        return self.ahead.next_row(frame, lo, any_change=self.book.exits.follow_rule or not self.state.has_warned)
 
     def answer(self, event: Event) -> list[Event]:
         """Return what the rule has decided on this market event. Exits come first, to make room for entries."""
@@ -110,6 +112,8 @@ class OwnRule(Agent[OwnRuleState]):
             elif side_of(wanted.position) != state.sides[k]:
                 values = in_words(zip(dict(self.graph.shown), shown, strict=True))
                 turns.append(self._turn(event, k, wanted, "; ".join(filter(None, (reason, values)))))
+            elif self.book.exits.follow_rule:
+                continue
             elif not state.has_warned and wanted.position * self._orders.state.heading.item(k) > 0:
                 state.has_warned = True
                 alerts.append(self.emit(AlertRaised, event, severity="info", text=NOT_AMENDED))
@@ -130,12 +134,13 @@ class OwnRule(Agent[OwnRuleState]):
         k, side = self.lead_of[event.instrument], self._orders.side_protected_by(event.order)
         if event.quantity or not side or side != self.state.sides[k]:
             return ()
-        return (self._end(event, k, "its stop or target has closed the position"),)
+        return (self._end(event, k, self._orders.closed_by(event.order)),)
 
     def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
         """End a position whose entry will not be proposed again."""
         k = self.lead_of[event.instrument]
-        if not self.state.sides[k] or event.request or proposed_again(event.reason) is not When.NEW_GROUNDS:
+        is_final = proposed_again(event.reason) is When.NEW_GROUNDS
+        if not self.state.sides[k] or event.request or event.adds or not is_final:
             return ()
         return (self._end(event, k, f"its entry was rejected: {event.reason}"),)
 

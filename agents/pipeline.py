@@ -6,6 +6,7 @@
     bars and ticks ─▶ rule ─ PositionWanted ─▶ strategy            (if the book names a strategy file)
     PositionPredicted ─▶ model ─ PositionWanted ─▶ strategy        (if that file has a @model)
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
+    bars and ticks ─▶ exits ─ TradeProposed ─▶ risk                (and moves stops, if the book sets `exits`)
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
     ClockTicked ─▶ expiry                                          (has the strategy close or roll a future)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
@@ -27,7 +28,8 @@ from quorum.agents.authority import Authority
 from quorum.agents.breakers import Breakers
 from quorum.agents.bulk.desk import BulkDesk
 from quorum.agents.consensus import Consensus
-from quorum.agents.entries.agent import ScheduledOrders
+from quorum.agents.exits.agent import Exits
+from quorum.agents.exits.orders import ManagedOrders
 from quorum.agents.factcheck import Factcheck
 from quorum.agents.features import RETURN, Features
 from quorum.agents.frame import Frame
@@ -64,12 +66,14 @@ class Desk(BulkDesk):
         self.book = book
         self.features = Features(book)
         self.portfolio = Portfolio(book, self.features)
-        self.orders: ScheduledOrders = ScheduledOrders(book, self.portfolio, self.features, lambda: sizer.limits)
+        self.orders: ManagedOrders = ManagedOrders(book, self.portfolio, self.features, lambda: sizer.limits)
         self.breakers = Breakers(book, self.portfolio, self.orders)
         code = book.strategy.rule
         model = ModelRule(book, file, self.features, self.orders) if (file := model_of(book)) else None
         self.rule = None if model or isinstance(code, str) else OwnRule(book, code, runtime, self.features, self.orders)
         self.strategy = Strategy(book, self.features, self.orders, self.rule or model)
+        managed = self.features, self.portfolio, self.orders, self.strategy, self.rule or model
+        self.exits = Exits(book, *managed) if book.exits.is_on else None
         self.analysts = Analysts(book, self.features)
         self.outcomes = Outcomes(book, self.features)
         self.trades = Trades(book, self.features, self.strategy, self.orders, self.portfolio)
@@ -101,6 +105,7 @@ class Desk(BulkDesk):
             self.portfolio,
             Manual(book, self.features, self.strategy, risk, self.orders),  # after orders: it asks what is left
             *([Expiry(book, self.features, self.strategy, self.orders, self.portfolio)] if has_futures else []),
+            *([self.exits] if self.exits else []),
             self.outcomes,
         )
         self._routes: dict[type[Event], list[Handler]] = {}
@@ -155,6 +160,14 @@ class Desk(BulkDesk):
         except Exception as error:
             raise _stopped(agent.name, event, error) from error
         return self.follow(answers + self.handle(event))
+
+    def manage_row(self, exits: Exits, event: Event, *, has_price: bool) -> list[Event]:
+        """Manage the positions that are still wanted after the other agents have answered a market event."""
+        try:
+            answers = exits.answer(event, has_price=has_price)
+        except Exception as error:
+            raise _stopped(exits.name, event, error) from error
+        return self.follow(answers)
 
     def handle(self, event: Event) -> list[Event]:
         """Pass an event to every agent that handles its type, and return their answers."""

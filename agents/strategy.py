@@ -229,7 +229,7 @@ class Strategy(Agent[StrategyState]):
         if event.request:
             return ()
         k = self.lead_of[event.instrument]
-        signal, when = self.state.signals[k], proposed_again(event.reason)
+        signal, when = self.state.signals[k], When.NOT_REFUSED if event.adds else proposed_again(event.reason)
         signal[ASKED] = 0
         if when is When.NEW_GROUNDS:
             signal[SPENT] = self.state.proposed[k]
@@ -261,8 +261,12 @@ class Strategy(Agent[StrategyState]):
         """Mark a side as spent when its stop or target fills, unless the book was about to leave it anyway."""
         k, side = self.lead_of[event.key], self._orders.side_protected_by(event.order)
         if side and self._orders.state.heading.item(k) == side:
-            self.state.signals[k, SPENT] = side
+            self.spend(k, side)
         return ()
+
+    def spend(self, k: int, side: int) -> None:
+        """Do not enter this side again on the same grounds."""
+        self.state.signals[k, SPENT] = side
 
     def on_order_rejected(self, event: OrderRejected) -> tuple[Event, ...]:
         """Pause after the venue has rejected an entry, so that it is not sent again on every bar."""

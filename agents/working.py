@@ -65,7 +65,7 @@ class WorkingOrders(Agent[OrdersState]):
     def _heading(self, index: int, held: Decimal) -> int:
         heading = (held > ZERO) - (held < ZERO)
         for order in self.under_way(index):
-            if order.role == "exit":
+            if order.closes_all:
                 heading = 0
         for order in self.under_way(index):
             if order.role == "entry" and not order.canceling:
@@ -86,17 +86,25 @@ class WorkingOrders(Agent[OrdersState]):
         return max(self.open_on(index, 1), self.open_on(index, -1))
 
     def at_stake(self, index: int, side: int) -> Decimal:
-        """Return the part of `open_on` that no working exit closes."""
+        """Return the part of `open_on` that no working exit closes. A partial exit is not relied on."""
         quantity = self.open_on(index, side)
         for order in self.under_way(index):
-            if order.role == "exit" and SIGN[order.side] == -side:
+            if order.closes_all and SIGN[order.side] == -side:
                 quantity = subtract(quantity, order.left)
         return quantity
 
     def side_protected_by(self, order_id: str) -> int:
-        """Return the side of the positions that a stop or a target closes; 0 for any other order."""
+        """Return the side of the positions that a stop, a target or a time exit closes; 0 for any other order."""
         order = self.known(order_id)
-        return -SIGN[order.side] if order is not None and order.role in PROTECTIVE else 0
+        if order is not None and (order.role in PROTECTIVE or (order.exit_kind and order.closes_all)):
+            return -SIGN[order.side]
+        return 0
+
+    def closed_by(self, order_id: str) -> str:
+        """Return in words which such order has closed a position."""
+        order = self.known(order_id)
+        kind = order.exit_kind.replace("_", " ") if order and order.exit_kind else "stop or target"
+        return f"its {kind} has closed the position"
 
     def known(self, order_id: str) -> Order | None:
         """Return a working or recently finished order, or None."""

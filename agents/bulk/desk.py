@@ -29,6 +29,8 @@ from quorum.agents.bulk.layout import (
     Watch,
 )
 from quorum.agents.bulk.scan import MAX_NOTES, apply_one_row, scan
+from quorum.agents.bulk.reach import Reach
+from quorum.agents.exits.agent import Exits
 from quorum.agents.features import Features
 from quorum.agents.frame import Frame
 from quorum.agents.orders import Orders
@@ -69,6 +71,7 @@ class BulkDesk(ABC):
     breakers: Breakers
     rule: OwnRule | None
     strategy: Strategy
+    exits: Exits | None
     analysts: Analysts
     outcomes: Outcomes
 
@@ -100,6 +103,7 @@ class BulkDesk(ABC):
         """Clock ticks that the last scan handled between rows. The next scan overwrites the arrays."""
         self.has_asked = False
         """Whether recorded questions were asked at any of these ticks."""
+        self._reach = Reach()
         self._no_venue = Watch(np.full(count, NEVER), np.full((count, 4), UNBOUNDED))
         self._every_row = Watch(np.zeros(count, np.int64), np.full((count, 4), UNBOUNDED))
         self._has_market_handlers = any(kind in agent.handlers() for agent in self.agents for kind in MARKET_EVENTS)
@@ -162,6 +166,8 @@ class BulkDesk(ABC):
         book, questions = (self._arrays, self.portfolio.cash_float), (self.asked, self._record)
         rule = self.rule if self.rule and not self.rule.state.has_failed else None
         answered = rule.next_row(frame, lo) if rule else hi
+        if self.exits and self.exits.state.positions:
+            answered = min(answered, self._reach.next_row(frame, lo, self.exits.state.levels))
         stop, noted, self.tick_is_due = scan(
             frame.columns, *book, watch, (lo, hi, until, answered), timers, *questions, self._room
         )
@@ -234,9 +240,14 @@ class BulkDesk(ABC):
         if self.rule and not self.rule.state.has_failed:
             bits |= RULE_ANSWERS if self.rule.next_row(frame, row) == row else 0
             self.rule.ahead.advance(row + 1)
-        if not bits and not self._has_market_handlers:
-            return []
-        return self.answer_row(frame.event(row, self.book.name, seq), frame.instrument.item(row), bits, equity)
+        emitted: list[Event] = []
+        if bits or self._has_market_handlers:
+            emitted = self.answer_row(frame.event(row, self.book.name, seq), frame.instrument.item(row), bits, equity)
+        if self.exits and self.exits.state.positions:
+            has_price = self._reach.next_row(frame, row, self.exits.state.levels) == row
+            if has_price or bits & RULE_ANSWERS:
+                emitted += self.manage_row(self.exits, frame.event(row, self.book.name, seq), has_price=has_price)
+        return emitted
 
     def apply_frame(self, frame: Frame, seq: int) -> Iterator[Event]:
         """Apply a whole frame, whose first row is journal entry `seq`, and yield all events that follow, row by row."""
@@ -269,6 +280,10 @@ class BulkDesk(ABC):
     @abstractmethod
     def answer_row(self, event: Event, k: int, bits: int, equity: float) -> list[Event]:
         """Let the agents answer a market event of the `k`-th instrument, and return all events that follow."""
+
+    @abstractmethod
+    def manage_row(self, exits: Exits, event: Event, *, has_price: bool) -> list[Event]:
+        """Let `exits` answer a market event, and return all events that follow."""
 
     # Snapshots
 

@@ -15,7 +15,7 @@ from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Difference, Line, Order, Placed, State
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick, total
-from quorum.agents.rules.order import PROTECTIVE, SIGN, TOO_SMALL_ALONE
+from quorum.agents.rules.order import NOT_RESTING, PROTECTIVE, SIGN, TOO_SMALL_ALONE
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import OrderCanceled, OrderRejected, PositionAdjusted, Side
 
@@ -65,15 +65,41 @@ def _direction(order: Order) -> int:
 
 def settle(state: State, line: Line) -> None:
     """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
+    _reject_moves(state, line)
     active = covers(line)
     for cover in active:
         _watch(state, line, cover)
     _settle_small_lots(state, line, active)
     for order in list(line.orders.values()):
         if order.role in PROTECTIVE:
-            accept(state, order)
+            if not any(cover.order is order and _awaits_venue(line, cover) for cover in active):
+                accept(state, order)
         elif order.role == "exit" and not line.placed(order):
             _settle_exit(state, line, order)
+
+
+def _reject_moves(state: State, line: Line) -> None:
+    """Reject moved stops that come too late or that the venue does not take. The old stop then counts again."""
+    for order in list(line.orders.values()):
+        if order.request.replaces and not order.is_accepted and not line.placed(order):
+            old = line.orders.get(order.request.replaces)
+            if old is None or old.is_triggered:
+                end(state, order, OrderRejected, NOT_RESTING)
+            elif order.failures > line.market.has_oco:  # after an OCO order, the stop is tried alone
+                end(state, order, OrderRejected, order.last_reason)
+
+
+def _awaits_venue(line: Line, cover: Cover) -> bool:
+    """Return whether a moved stop must rest before it is accepted, since the desk then gives up the old one."""
+    order = cover.order
+    will_rest = line.market.has_stops and not order.is_triggered and _tradable(line, cover.quantity, cover.trigger)
+    return bool(order.request.replaces and not order.is_accepted and will_rest)
+
+
+def _stands_in(line: Line, old: Order, cover: Cover) -> bool:
+    """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
+    is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(line, cover)
+    return is_replaced and (line.market.has_reduce_only or not line.may_close)
 
 
 def _watch(state: State, line: Line, cover: Cover) -> None:
@@ -193,7 +219,7 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     for placed in line.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
             stop = line.live.get(placed.partner) if placed.order.role == "target" else placed
-            if stop is None or not any(cover.order is stop.order for cover in stops):
+            if stop is None or not any(cover.order is stop.order or _stands_in(line, stop.order, cover) for cover in stops):
                 yield Wish(Rank.CANCEL, placed)
     if line.may_close:
         if closer and quantity and _has_room(line, closer, quantity):
@@ -256,6 +282,7 @@ def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
         placed
         for placed in line.live.values()
         if placed.order.role in PROTECTIVE and placed.order.lot == stop.lot and not _is_second_leg(line, placed)
+        if placed.order is stop or not (stop.request.replaces and line.market.has_reduce_only)
     ]
     lacking = floor_to_step(cover.quantity, line.market.lot_size) - total(placed.left for placed in slices)
     if not lacking:

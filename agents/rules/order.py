@@ -7,10 +7,12 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.rules.money import ZERO, subtract
+from quorum.agents.rules.money import ZERO, add, subtract
 from quorum.agents.rules.sizing import distance_on_tick, level_on_tick
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import (
+    PARTIAL_EXITS,
+    ExitKind,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
@@ -46,6 +48,7 @@ PROTECTIVE: tuple[OrderRole, ...] = ("stop", "target")
 """Roles of resting orders. Orders in the other roles are meant to change the position now."""
 TOO_SMALL_ALONE = "too small to trade alone"
 """An executor cancels a triggered stop or target with this reason to have the whole position closed in one order."""
+NOT_RESTING = "the stop that it replaces has triggered or ended"
 MAX_ATTEMPTS = 3
 """Maximum number of requests for an exit, a stop or a target that the venue ends while the position is still open."""
 SIGN: dict[Side, int] = {"buy": 1, "sell": -1}
@@ -57,10 +60,11 @@ class Levels(msgspec.Struct, frozen=True, gc=False):
 
     price: Decimal | None
     distance: Decimal | None
+    kind: ExitKind | None = None
 
     def on_tick(self, tick: Decimal, side: int) -> Levels:
         """Return the levels rounded to another tick size. The market is below the price (side 1) or above it (-1)."""
-        return Levels(level_on_tick(self.price, tick, side), distance_on_tick(self.distance, tick))
+        return Levels(level_on_tick(self.price, tick, side), distance_on_tick(self.distance, tick), self.kind)
 
 
 class Order(msgspec.Struct, kw_only=True, gc=False):
@@ -83,8 +87,27 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     closed: Decimal = ZERO
     """Quantity that an entry's stop and target have closed."""
     part_of: Decimal = ZERO
-    """For the child of a schedule: the quantity approved for all children together."""
+    """For an add, or the child of a schedule: the approved quantity of the whole position."""
     post_only: bool = False
+    exit_kind: ExitKind | None = None
+    first_price: Decimal = ZERO
+    """Price of an entry's first fill, in a book with `exits`."""
+    moves_to: Decimal | None = None
+    """Trigger of a moved stop. It becomes the entry's `protection` once the stop is accepted."""
+    replaces: str = ""
+    is_replaced: bool = False
+
+    @property
+    def closes_all(self) -> bool:
+        """Whether it is an exit from the whole position."""
+        return self.role == "exit" and self.exit_kind not in PARTIAL_EXITS
+
+    def trigger_of(self, role: OrderRole) -> Decimal | None:
+        """Return the price of a filled entry's stop or target, or None if it has none."""
+        levels = self.protection.get(role, Levels(None, None))
+        if levels.distance is None:
+            return levels.price
+        return (add if (role == "target") == (self.side == "buy") else subtract)(self.first_price, levels.distance)
 
     @property
     def left(self) -> Decimal:

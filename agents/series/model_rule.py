@@ -85,7 +85,7 @@ class ModelRule(Agent[ModelRuleState]):
         }
 
     def wanted(self, k: int) -> Wanted:
-        """Return the position to which the model last turned."""
+        """Return the position to which the model last turned or, with `exits.follow_rule`, its latest."""
         return Wanted(self.state.answers[k].position if self.state.sides[k] else 0.0)
 
     # Answers
@@ -111,6 +111,8 @@ class ModelRule(Agent[ModelRuleState]):
         if side_of(event.position) != last.spent:
             last.spent = 0
         position = 0.0 if last.spent else event.position
+        if self.book.exits.follow_rule and side_of(position) == state.sides[k]:
+            last.position = position
         return () if side_of(position) == state.sides[k] else (self._turn(event, k, position, event.features),)
 
     def on_prediction_failed(self, event: PredictionFailed) -> Iterable[Event]:
@@ -175,12 +177,13 @@ class ModelRule(Agent[ModelRuleState]):
         k, side = self.lead_of[event.instrument], self._orders.side_protected_by(event.order)
         if event.quantity or not side or side != side_of(self.state.answers[k].position):
             return ()
-        return self._end(event, k, "its stop or target has closed the position")
+        return self._end(event, k, self._orders.closed_by(event.order))
 
     def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
         """End a position whose entry will not be proposed again."""
         k = self.lead_of[event.instrument]
-        if not self.state.sides[k] or event.request or proposed_again(event.reason) is not When.NEW_GROUNDS:
+        is_final = proposed_again(event.reason) is When.NEW_GROUNDS
+        if not self.state.sides[k] or event.request or event.adds or not is_final:
             return ()
         return self._end(event, k, f"its entry was rejected: {event.reason}")
 

@@ -13,6 +13,7 @@ import msgspec
 
 from quorum.agents.agent import Moves
 from quorum.agents.rules.money import ZERO, add, divide, floor_to_step, multiply, plain, subtract
+from quorum.agents.rules.order import NOT_RESTING
 from quorum.replay.exchange.matching import Seen, Working, empty_seen
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.errors import BookError
@@ -124,6 +125,8 @@ class Holdings:
         room = self._room(index, order)
         if self.awaits_entry(order, index):
             return ""
+        if order.replaces and all(old.request.id != order.replaces or old.triggered for old in self._working[index]):
+            return NOT_RESTING
         if order.reduce_only:
             may_open = any(not other.reducing and other.request.side != order.side for other in self._working[index])
             return "" if may_open or room > ZERO else "no position to reduce"
@@ -133,7 +136,7 @@ class Holdings:
 
     def awaits_entry(self, order: OrderRequested, index: int) -> bool:
         """Return whether an order protects an entry that has not filled yet, and may not even have arrived."""
-        return bool(order.protects) and self._opened[index].order != order.protects
+        return bool(order.protects) and not order.exit_kind and self._opened[index].order != order.protects
 
     def is_protectable(self, order: OrderRequested, index: int) -> bool:
         """Return whether the entry that an order protects has filled, or is at the venue and may still fill."""

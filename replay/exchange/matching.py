@@ -87,16 +87,21 @@ def is_late(order: OrderRequested, active_at: int) -> bool:
     return 0 < order.place_by < order.observed_at or 0 < order.expires_at < active_at
 
 
-def awaits_row(order: Working, seen: Seen) -> bool:
+def awaits_row(order: Working, seen: Seen, *, is_replaced: bool) -> bool:
     """Return whether a bar that is not known yet may have filled a market order before the order's end.
 
     A bar fills the order at its open, or at its close if the order arrived inside the bar. An order that arrives and
     ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
+
+    A stop that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a low beyond
+    both would otherwise trigger neither.
     """
     last_at: int = seen.last_at.item(order.index)
     next_at: int = seen.next_at.item(order.index)
-    if not order.triggered or seen.source.item(order.index) != BAR or order.ends_at <= max(order.active_at, last_at):
+    if seen.source.item(order.index) != BAR or order.ends_at <= max(order.active_at, last_at):
         return False
+    if not order.triggered:
+        return is_replaced
     return order.active_at <= last_at or order.ends_at >= next_at
 
 

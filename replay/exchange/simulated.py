@@ -127,7 +127,7 @@ class SimulatedExchange:
                 due = order.ends_at
             if order.is_dormant:
                 continue
-            if order.triggered or not order.met:
+            if order.triggered or not order.met or order.awaits_row:
                 if order.active_at < wake_at:  # noqa: PLR1730
                     wake_at = order.active_at
             else:
@@ -196,7 +196,8 @@ class SimulatedExchange:
     def _await_row(self, order: Working) -> None:
         """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
         self._read()
-        order.awaits_row = awaits_row(order, self._state.seen)
+        is_replaced = any(other.request.replaces == order.request.id for other in self._working[order.index])
+        order.awaits_row = awaits_row(order, self._state.seen, is_replaced=is_replaced)
 
     def _remember(self, order_id: str) -> None:
         self._known[order_id] = None

@@ -137,6 +137,8 @@ class Reasons:
             return forced_by(order_id) or "the order is not in the log"
         proposal = self.chain(order)[1]
         reason = proposal.reason if proposal else "the proposal is not in the log"
+        if order.exit_kind:
+            return f"{order.purpose}{f' at {order.trigger_price:f}' if order.trigger_price else ''}: {reason}"
         if order.trigger_price is not None:
             return f"{order.role} at {order.trigger_price:f}, placed with the entry: {reason}"
         if order.trigger_distance is not None:

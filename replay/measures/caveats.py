@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from quorum.agents.own_rule import NOT_AMENDED
+from quorum.agents.own_rule import HOW_TO_AMEND
 from quorum.replay import formats
 from quorum.replay.measures.decisions import QuestionRecord
 from quorum.replay.measures.marks import Marks
@@ -78,7 +78,7 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
     if book.venue.latency_ms and book.features.bar_s * NS_PER_S >= NS_PER_DAY:
         yield "On an archive of daily bars, any latency moves most fills to the next close; set venue.latency_ms to 0."
     if watch.was_not_amended:
-        yield NOT_AMENDED
+        yield HOW_TO_AMEND
     if (model := model_of(book)) and model.files:
         yield (
             f"This result means something only if {', '.join(map(str, model.files))} was trained on data from before"

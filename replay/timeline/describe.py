@@ -104,7 +104,7 @@ def _breaker(e: decisions.BreakerTripped) -> str:
 def _order(e: execution.OrderRequested) -> str:
     level = e.trigger_price or e.limit_price
     away = f"{price(e.trigger_distance)} from the entry price" if e.trigger_distance else "the market"
-    role = "Post-only entry" if e.post_only else e.role.capitalize()
+    role = "Post-only entry" if e.post_only else e.purpose.capitalize()
     return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}"
 
 

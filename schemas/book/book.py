@@ -19,6 +19,7 @@ from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.execution import ExecutionSettings, Fees
+from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.memory import RagSettings
 from quorum.schemas.book.risk import RiskSettings
@@ -286,6 +287,7 @@ class Book(Section, frozen=True, kw_only=True):
     analysts: AnalystSettings = AnalystSettings()
     consensus: ConsensusSettings = ConsensusSettings()
     strategy: StrategySettings = StrategySettings()
+    exits: ExitSettings = ExitSettings()
     risk: RiskSettings = RiskSettings()
     breakers: BreakerSettings = BreakerSettings()
     rag: RagSettings | None = None

@@ -31,6 +31,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
+    yield from _exit_contradictions(book)
     yield from _routing_contradictions(book)
     yield from _foreign_quotes(book)
     yield from _account_contradictions(book)
@@ -54,6 +55,23 @@ def _check_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         for date in (*hours.holidays, *hours.early_closes, *hours.utc_offsets):
             if day_of(date) is None:
                 yield f"risk.hours.{venue}", f"there is no date {date}; write year, month and day"
+def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    exits, strategy = book.exits, book.strategy
+    gains = [level.at_atr for level in exits.take_profits]
+    if exits.watches_price and not strategy.stop_atr:
+        yield "exits", "a managed position needs a stop from its first fill on; set strategy.stop_atr"
+    if exits.trail_after_atr and not exits.trails:
+        yield "exits.trail_after_atr", "no stop trails; set trail_atr or trail_pct"
+    if gains != sorted(set(gains)):
+        yield "exits.take_profits", "list them by rising at_atr"
+    if sum(level.close_pct for level in exits.take_profits) / 100 >= 1:
+        yield "exits.take_profits", "they must add up to less than 100 %; close the rest with strategy.target_atr"
+    if gains and strategy.target_atr and gains[-1] >= strategy.target_atr:
+        yield "exits.take_profits", "strategy.target_atr closes the position first; raise it or set it to null"
+    if exits.follow_rule and isinstance(strategy.rule, str):
+        yield "exits.follow_rule", f"the rule {strategy.rule} sets no stop and no size; name a strategy file"
+    if exits.follow_rule and exits.add_every_atr:
+        yield "exits.add_every_atr", "with follow_rule, the rule decides the size; remove one of the two"
 
 
 def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:

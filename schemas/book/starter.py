@@ -101,6 +101,20 @@ strategy:
   stop_atr: {stop_atr}  # stop-loss distance from the entry; a vote may set a closer one
   target_atr: {target_atr}  # take-profit distance from the entry; likewise
 
+exits:  # managing open positions (docs/exits.md); null: off
+  trail_atr: null  # the stop follows the price at this distance
+  trail_pct: null  # the same in percent of the price
+  trail_after_atr: null  # gain from which it follows; null: at once
+  break_even_atr: null  # gain at which the stop moves to the entry price plus fees
+  min_step_atr: 0.25  # smallest move of a stop
+  max_hold_min: null  # close a position after this time
+  take_profits: []  # close parts on the way, each with at_atr and close_pct
+  add_every_atr: null  # add to a position each time it has gained this much
+  add_pct: 50.0  # size of such an add, in percent of a full entry
+  max_adds: 3  # per position
+  follow_rule: false  # let your own rule tighten the stop and resize an open position
+  min_resize_pct: 10.0  # smallest change of size that is traded, in percent of a full entry
+
 risk:  # percentages are of equity
   order_pct: 20.0  # notional of a full-conviction trade
   order_quantity: null  # fixed quantity instead

@@ -6,7 +6,7 @@ from decimal import Decimal
 from typing import Annotated, Literal
 
 from quorum.schemas.base import Event, Record
-from quorum.schemas.events.execution import Side
+from quorum.schemas.events.execution import ExitKind, Side
 from quorum.schemas.events.verdicts import Action
 from quorum.schemas.fields import (
     FEW,
@@ -198,6 +198,10 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     """Id of the `TradeRequested`, if the trade is manual. The next two fields come from it."""
     max_quantity: DecimalSize | None = None
     needs_confirmation: bool = False
+    exit_kind: ExitKind | None = None
+    """Set if the book's `exits` call for the trade. A partial exit closes only `max_quantity`."""
+    adds: bool = False
+    """Whether the trade adds to the open position."""
 
 
 class Clamp(Record, frozen=True, kw_only=True):
@@ -268,6 +272,9 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """The execution style, if the entry is sent as child orders. A `ScheduleEnded` then follows the last."""
     routes: Annotated[tuple[Route, ...], FEW] = ()
     """The venues that were compared, if the entry was routed. `instrument` was the cheapest."""
+    exit_kind: ExitKind | None = None
+    adds_to: DecimalSize | None = None
+    """Quantity already held, if the entry adds to a position. `max_notional` includes it."""
     checks: Annotated[tuple[Checked, ...], FEW] = ()
     """The limits that an entry passed, if `risk.log_checks` is on."""
     collar_price: DecimalLevel | None = None
@@ -301,6 +308,8 @@ class TradeRejected(Event, frozen=True, kw_only=True):
     """Id of the `TradeRequested`, if the trade is manual."""
     checks: Annotated[tuple[Checked, ...], FEW] = ()
     """Every pre-trade check that failed, if `risk.log_checks` is on."""
+    adds: bool = False
+    """Whether the trade would have added to a position, which stays open."""
 
 
 class BreakerTripped(Event, frozen=True, kw_only=True):

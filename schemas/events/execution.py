@@ -27,6 +27,8 @@ from quorum.schemas.fields import (
 Side = Literal["buy", "sell"]
 OrderType = Literal["market", "limit", "stop", "take_profit"]
 OrderRole = Literal["entry", "exit", "stop", "target"]
+ExitKind = Literal["trailing_stop", "break_even_stop", "rule_stop", "time_exit", "partial_take_profit", "scale_out"]
+PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out")
 LIQUIDATION, SETTLEMENT = "external/liquidation", "external/settlement"
 """How the `order` of a fill begins if the venue closed the position itself."""
 _TAKER: Literal["taker"] = "taker"
@@ -62,6 +64,15 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """When the remaining quantity expires; 0 means good till canceled."""
     post_only: bool = False
     """Set on limit entries that must not take liquidity. The venue rejects the order if it would trade on arrival."""
+    replaces: Label = ""
+    """Id of the looser stop that this one takes over from. The desk cancels that once this one is accepted."""
+    exit_kind: ExitKind | None = None
+    """Set on stops and exits that the book's `exits` call for. The entry of such a stop has already filled."""
+
+    @property
+    def purpose(self) -> str:
+        """The kind of exit, or else the role, in words."""
+        return (self.exit_kind or self.role).replace("_", " ")
 
 
 class CancelRequested(Event, frozen=True, kw_only=True):

@@ -1,0 +1,159 @@
+"""What may be done with an open position, and from which price on.
+
+Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
+always tighter. The arithmetic needs `money.CONTEXT`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.agents.rules.money import ZERO, exact, floor_to_step, to_tick
+from quorum.agents.rules.sizing import level_on_tick
+from quorum.agents.series.graph import Wanted
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.events.execution import ExitKind
+
+ANY_PRICE = Decimal("-Infinity")
+
+
+class Managed(msgspec.Struct, kw_only=True):
+    """What is remembered of a position, from its first fill until it is closed."""
+
+    index: int
+    side: int
+    opened_at: int
+    first_price: Decimal
+    atr: Decimal
+    stop: Decimal
+    """Where the stops of all its entries should be; ANY_PRICE if it has none."""
+    stop_kind: ExitKind | None = None
+    """Set once the stop has moved."""
+    target_price: Decimal | None
+    """Not signed."""
+    entries: list[str] = []
+    largest: Decimal = ZERO
+    taken_atr: float = 0.0
+    """Gain up to which profits have been taken."""
+    added_at: Decimal
+    """Price of the last attempt to add, or of the first fill."""
+    adds: int = 0
+    may_add: bool = True
+    fraction: Decimal
+    """Part of a full entry that the position stands for."""
+    fraction_per_unit: Decimal = ZERO
+    """What each unit of the latest add contributes to it."""
+    refusals: int = 0
+    """Number of times that the venue has not taken a moved stop."""
+    pauses: dict[str, int] = {}
+    """Times until which a `stop`, an `add` or a `time_exit` is not tried again."""
+
+
+class View(NamedTuple):
+    """A position as it is now."""
+
+    position: Managed
+    instrument: Instrument
+    quantity: Decimal
+    price: Decimal
+    break_even: Decimal
+    wanted: Wanted | None
+    """What the rule wants, if it is followed and is on the position's side."""
+
+    def atrs(self, count: float) -> Decimal:
+        """Return a distance in whole ticks, at least one."""
+        return to_tick(exact(count) * self.position.atr, self.instrument.tick_size)
+
+    def after_gain(self, count: float) -> Decimal:
+        """Return the price at which the position has gained this many ATRs."""
+        return self.position.first_price + self.atrs(count)
+
+    def on_tick(self, stop: Decimal) -> Decimal:
+        """Round a stop to a tick, away from the market."""
+        side = self.position.side
+        return side * (level_on_tick(side * stop, self.instrument.tick_size, -side) or ZERO)
+
+    def part(self, quantity: Decimal) -> Decimal:
+        """Return a quantity to close in whole lots; 0 if it is too small to trade, or the rest would be at its stop."""
+        instrument, price, stop = self.instrument, abs(self.price), abs(self.position.stop)
+        part, least = floor_to_step(quantity, instrument.lot_size), instrument.min_notional / instrument.multiplier
+        rest = self.quantity - part
+        is_tradable = rest >= instrument.lot_size and min(part * price, rest * min(price, stop)) >= least
+        return part if is_tradable else ZERO
+
+
+class Tighten(NamedTuple):
+    """Move the stop once the price is `at`."""
+
+    at: Decimal
+    kind: ExitKind
+    stop: Decimal
+
+
+class Reduce(NamedTuple):
+    """Close a quantity once the price is `at`."""
+
+    at: Decimal
+    kind: ExitKind
+    quantity: Decimal
+    reached: float
+    """The gain in ATRs for a take-profit, the rule's new fraction for a scale-out."""
+
+
+class Add(NamedTuple):
+    """Add a fraction of a full entry once the price is `at`."""
+
+    at: Decimal
+    fraction: Decimal
+
+
+def stop_moves(view: View, settings: ExitSettings) -> Iterator[Tighten]:
+    """Yield the ways in which the stop may tighten next."""
+    position, step = view.position, view.atrs(settings.min_step_atr)
+    least = position.stop + step
+    start = view.after_gain(settings.trail_after_atr) if settings.trail_after_atr else ANY_PRICE
+    if settings.trail_atr:
+        distance = view.atrs(settings.trail_atr)
+        yield Tighten(max(start, least + distance), "trailing_stop", view.on_tick(view.price - distance))
+    if settings.trail_pct:
+        factor = 1 - position.side * exact(settings.trail_pct) / 100
+        yield Tighten(max(start, least / factor), "trailing_stop", view.on_tick(view.price * factor))
+    if settings.break_even_atr and (stop := view.on_tick(view.break_even)) > position.stop:
+        yield Tighten(max(view.after_gain(settings.break_even_atr), stop + step), "break_even_stop", stop)
+    if view.wanted and view.wanted.stop and (stop := view.on_tick(position.side * exact(view.wanted.stop))) >= least:
+        yield Tighten(ANY_PRICE, "rule_stop", stop)
+
+
+def reductions(view: View, settings: ExitSettings) -> Iterator[Reduce]:
+    """Yield the parts that may be closed. A take-profit includes the earlier ones that the price has jumped over."""
+    position, percent = view.position, ZERO
+    for level in settings.take_profits:
+        if level.at_atr > position.taken_atr:
+            percent += exact(level.close_pct)
+            quantity = view.part(position.largest * percent / 100)
+            yield Reduce(view.after_gain(level.at_atr), "partial_take_profit", quantity, level.at_atr)
+    change = resize(view, settings)
+    if change < ZERO and (quantity := view.part(view.quantity * -change / position.fraction)):
+        yield Reduce(ANY_PRICE, "scale_out", quantity, float(position.fraction + change))
+
+
+def additions(view: View, settings: ExitSettings) -> Iterator[Add]:
+    """Yield the next add, if the position may still grow."""
+    position = view.position
+    if not position.may_add or position.adds >= settings.max_adds:
+        return
+    if settings.add_every_atr:
+        yield Add(position.added_at + view.atrs(settings.add_every_atr), exact(settings.add_pct) / 100)
+    elif "add" not in position.pauses and (change := resize(view, settings)) > ZERO:
+        yield Add(ANY_PRICE, change)
+
+
+def resize(view: View, settings: ExitSettings) -> Decimal:
+    """Return the fraction of a full entry by which the rule wants the position changed; 0 if that is too little."""
+    change = round(abs(exact(view.wanted.position)) - view.position.fraction, 12) if view.wanted else ZERO
+    return change if abs(change) * 100 >= exact(settings.min_resize_pct) else ZERO

@@ -28,8 +28,8 @@ from quorum.agents.bulk.layout import (
     Timers,
     Watch,
 )
-from quorum.agents.bulk.scan import MAX_NOTES, apply_one_row, scan
 from quorum.agents.bulk.reach import Reach
+from quorum.agents.bulk.scan import MAX_NOTES, apply_one_row, scan
 from quorum.agents.exits.agent import Exits
 from quorum.agents.features import Features
 from quorum.agents.frame import Frame

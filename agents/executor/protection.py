@@ -219,7 +219,9 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     for placed in line.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
             stop = line.live.get(placed.partner) if placed.order.role == "target" else placed
-            if stop is None or not any(cover.order is stop.order or _stands_in(line, stop.order, cover) for cover in stops):
+            if stop is None or not any(
+                cover.order is stop.order or _stands_in(line, stop.order, cover) for cover in stops
+            ):
                 yield Wish(Rank.CANCEL, placed)
     if line.may_close:
         if closer and quantity and _has_room(line, closer, quantity):

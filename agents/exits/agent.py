@@ -241,7 +241,9 @@ class Exits(Agent[ExitsState]):
                 position.pauses.pop("add", None)
             elif position and order.protects in position.entries:
                 position.may_add = False
-                return self._orders.cancel_entries(event, f"its {order.role} has traded", order.index, OTHER[order.side])
+                return self._orders.cancel_entries(
+                    event, f"its {order.role} has traded", order.index, OTHER[order.side]
+                )
             elif position and order.exit_kind == "time_exit":  # a vote may have come while the exit was under way
                 self._strategy.spend(self.lead_of[event.key], position.side)
         return ()

@@ -17,7 +17,7 @@ from quorum.agents.risk.checks.entry import Standing
 from quorum.agents.risk.checks.room import unhedged_sides
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
-from quorum.agents.rules.money import CENT, ZERO, multiply, plain, to_cent, to_tick
+from quorum.agents.rules.money import CENT, ZERO, add, multiply, plain, to_cent, to_tick
 from quorum.agents.rules.order import SIGN
 from quorum.agents.rules.sizing import (
     ALREADY,
@@ -180,9 +180,9 @@ class Risk(Agent[RiskState]):
         exits = self._close(event, event, index, price)
         for other in listings[1:]:
             exits += self._close(event, event, other, self._sizer.price(other))
-        if not wanted or self._orders.state.heading.item(index) == wanted:
+        if not wanted or (self._orders.state.heading.item(index) == wanted and not event.adds):
             return answers + (exits or [self._reject(event, Denial(ALREADY[event.target]))])
-        sizing = self._routed_entry(event) if len(listings) > 1 else self._entry(event, index, price)
+        sizing = self._routed_entry(event) if len(listings) > 1 and not event.adds else self._entry(event, index, price)
         if isinstance(sizing, Denial):
             return [*answers, *exits, self._reject(event, sizing)]
         if sizing.index != index:
@@ -272,13 +272,13 @@ class Risk(Agent[RiskState]):
         bound = self._sizer.exact.get("confirm_above_notional")
         if bound is None:
             return False
-        if self._notional(sizing, price) > bound:
+        if self._notional(sizing, price, sizing.adds_to) > bound:  # adds must not creep past it
             return True
         sizing.max_notional = min(sizing.max_notional, plain(bound))
         return False
 
-    def _notional(self, sizing: Sizing, price: Decimal) -> Decimal:
-        return multiply(sizing.quantity, multiply(price, self.book.instruments[sizing.index].multiplier))
+    def _notional(self, sizing: Sizing, price: Decimal, held: Decimal = ZERO) -> Decimal:
+        return multiply(add(sizing.quantity, held), multiply(price, self.book.instruments[sizing.index].multiplier))
 
     def _ask(self, event: TradeProposed, sizing: Sizing, price: Decimal) -> Event:
         sizing.expires_at = event.observed_at + int(self.limits.confirm_within_s) * NS_PER_S
@@ -324,7 +324,9 @@ class Risk(Agent[RiskState]):
         if sizing.manual and now >= sizing.expires_at:
             return Denial("not confirmed in time")
         closes_more = sizing.manual and self._orders.at_stake(index, -side) > sizing.closes
-        if closes_more or self._orders.state.heading.item(index) != (-side if sizing.closes else 0):
+        was_heading = -side if sizing.closes else side if sizing.adds else 0
+        is_resized = sizing.adds and self._orders.open_on(index, side) != sizing.adds_to
+        if closes_more or is_resized or self._orders.state.heading.item(index) != was_heading:
             return Denial("the position has changed since")
         if sizing.manual and sizing.manual.target == "flat":
             return self._sizer.backlog() if self._to_close(sizing.manual, index) else Denial("already flat")
@@ -358,12 +360,12 @@ class Risk(Agent[RiskState]):
         return self.derive(approval, cause)
 
     def _reject(self, event: TradeProposed, denial: Denial) -> Event:
-        return self._rejection(event, event.instrument, event.id, event.request, denial)
+        return self._rejection(event, event.instrument, event.id, event, denial)
 
     def _reject_waiting(self, cause: Event, confirmation: str, denial: Denial) -> Event:
         sizing = self.state.waiting.pop(confirmation)
-        return self._rejection(cause, self.book.instruments[sizing.index].id, sizing.proposal, sizing.request, denial)
+        return self._rejection(cause, self.book.instruments[sizing.index].id, sizing.proposal, sizing, denial)
 
-    def _rejection(self, cause: Event, key: str, proposal: str, request: str, denial: Denial) -> Event:
-        why = msgspec.structs.asdict(denial)
-        return self.emit(TradeRejected, cause, key, instrument=key, proposal=proposal, request=request, **why)
+    def _rejection(self, cause: Event, key: str, proposal: str, terms: TradeProposed | Sizing, denial: Denial) -> Event:
+        why = msgspec.structs.asdict(denial) | {"request": terms.request, "adds": terms.adds}
+        return self.emit(TradeRejected, cause, key, instrument=key, proposal=proposal, **why)

@@ -80,6 +80,7 @@ class Sizer:
             clamps=[],
             max_notional=ZERO,
             wanted=wanted,
+            adds_to=self._orders.open_on(index, side),
             **levels_on_tick(event, tick, side),
         )
         own = None if standing is TRIAL or event.needs_confirmation else self._own  # a failing rule halts the book

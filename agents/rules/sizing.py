@@ -126,6 +126,13 @@ class Sizing(msgspec.Struct, kw_only=True):
     checks: tuple[Checked, ...] = ()
     collar_price: Decimal | None = None
     closes_at: int = 0
+    adds_to: Decimal = ZERO
+    """Quantity that is already held on its side."""
+
+    @property
+    def adds(self) -> bool:
+        """Whether the entry adds to a position."""
+        return bool(self.adds_to)
 
     @property
     def request(self) -> str:
@@ -158,6 +165,7 @@ def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int,
         request=sizing.request,
         style="" if style == "market" or sizing.limit_price else style,
         routes=sizing.routes,
+        adds_to=plain(sizing.adds_to) or None,
         checks=sizing.checks,
         collar_price=sizing.collar_price,
         closes_at=sizing.closes_at,
@@ -174,7 +182,8 @@ def exit_approval(event: TradeProposed, instrument: str, side: int, quantity: De
         instrument=instrument,
         proposal=event.id,
         side="sell" if side > 0 else "buy",
-        quantity=plain(quantity),
+        quantity=plain(min(quantity, event.max_quantity) if event.exit_kind and event.max_quantity else quantity),
+        exit_kind=event.exit_kind,
         price=plain(price),
         reduce_only=True,
         request=event.request,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -30,7 +31,8 @@ class StopLedger:
         self._slip = exact(book.venue.slippage_bps) / _TEN_THOUSAND
         self._entered: dict[str, Decimal] = {}
         """Price of the first fill of each entry."""
-        self._fills = 0
+        self.kinds: Counter[str] = Counter()
+        """Number of fills by the kind of stop."""
         self._cost = self._slippage = ZERO
 
     def add(self, fill: OrderFilled, order: OrderRequested | None) -> None:
@@ -44,7 +46,7 @@ class StopLedger:
             return
         sign = 1 if fill.side == "sell" else -1
         notional = fill.quantity * self._multiplier[order.instrument]
-        self._fills += 1
+        self.kinds[order.purpose] += 1
         self._cost += sign * (trigger - fill.price) * notional
         self._slippage += fill.price * self._slip * notional
 
@@ -59,4 +61,4 @@ class StopLedger:
 
     def total(self) -> StopCosts:
         """Return the totals so far."""
-        return StopCosts(self._fills, float(self._cost), float(self._slippage))
+        return StopCosts(self.kinds.total(), float(self._cost), float(self._slippage))

@@ -303,6 +303,8 @@ def _costs(results: Results) -> str:
     if not stops.fills:
         return text
     fills = "1 stop fill" if stops.fills == 1 else f"{stops.fills:,} stop fills"
+    if (kinds := results.ledger.stops.kinds).keys() != {"stop"}:
+        fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"
     return (
         f"{text} {fills} cost {formats.number(stops.cost)} {currency} against the trigger:"
         f" {formats.number(stops.slippage)} slippage, and {formats.number(stops.cost - stops.slippage)} because the"

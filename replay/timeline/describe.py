@@ -68,6 +68,11 @@ def _verdict(e: verdicts.VerdictGiven) -> str:
     return _with(f"{e.model} {'abstains' if abstains else f'says {e.action} ({e.confidence:.2f})'}", e.reasoning)
 
 
+def _proposal(e: decisions.TradeProposed) -> str:
+    what = f"for a {_words(e.exit_kind)}" if e.exit_kind else "to add" if e.adds else f"to go {e.target}"
+    return f"Proposal {what} in {e.instrument} at {price(e.price)}: {e.reason}"
+
+
 def _approval(e: decisions.TradeApproved) -> str:
     cuts = ", ".join(f"{each.limit} cut {number(each.before)} to {number(each.after)}" for each in e.clamps)
     what = "an exit" if e.reduce_only else f"a {_words(e.style)} entry" if e.style else "an entry"
@@ -149,7 +154,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.QuestionScreened: lambda e: f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked",
     decisions.RegimeAssessed: lambda e: f"The market in {e.instrument} turned {e.regime}",
     decisions.PositionWanted: _wanted,
-    decisions.TradeProposed: lambda e: f"Proposal to go {e.target} in {e.instrument} at {price(e.price)}: {e.reason}",
+    decisions.TradeProposed: _proposal,
     decisions.TradeApproved: _approval,
     decisions.ScheduleEnded: lambda e: f"The entry in {e.instrument} ended with a quantity of {e.filled:f}: {e.reason}",
     decisions.TradeRejected: _rejection,

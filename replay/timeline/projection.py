@@ -329,13 +329,16 @@ class Projection:
             last, _ = self._entry_prices.get(working.order.instrument, ("", None))
             siblings = (each.order for each in self._orders.values() if each.order.approval == working.order.approval)
             is_later_child = last and any(order.protects == last for order in siblings)
-            if working.order.role == "entry" and not filled and not is_later_child:
+            if working.order.role == "entry" and not filled and not is_later_child and not self._adds(event):
                 self._entry_prices[working.order.instrument] = event.order, event.price
             filled = add(filled, event.quantity)
         if execution.ends_order(event):
             del self._orders[event.order]
         else:
             self._orders[event.order] = replace(working, filled=filled, is_accepted=True)
+
+    def _adds(self, fill: execution.OrderFilled) -> bool:
+        return fill.key in self._positions and (self._positions[fill.key].quantity > 0) == (fill.side == "buy")
 
     def on_position_changed(self, event: accounting.PositionChanged) -> None:
         self._cash = event.cash

@@ -177,10 +177,14 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
         if order.role == "entry" and last.observed_at > retried_by:
             manual = "A manual trade is not tried again. " if _is_manual(timeline, last) else ""
             yield _shown_by("venue", last, f"{manual}The strategy may wait up to an hour before its next entry.")
-    elif (order.protects or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
+    elif (_spends(order) or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
         until = "the rule turns" if is_advisory else "the next vote"
-        closed = f"The {order.role} closed the last position at {moment(last.observed_at)} UTC."
+        closed = f"The {order.purpose} closed the last position at {moment(last.observed_at)} UTC."
         yield Obstacle("position", f"{closed} The book stays off that side until {until}.", last.id)
+
+
+def _spends(order: OrderRequested) -> bool:
+    return bool(order.protects) or order.exit_kind == "time_exit"
 
 
 def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int) -> bool:

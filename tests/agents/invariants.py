@@ -18,7 +18,14 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved
-from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
+from quorum.schemas.events.execution import (
+    PARTIAL_EXITS,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    OrderRequested,
+)
 from quorum.schemas.events.market import MARKET_EVENTS
 
 EXACT = Context(prec=100)
@@ -125,18 +132,20 @@ class Witness:
             max_quantity += self._scheduled.get(approval.instrument, ZERO)
             assert 0 < approval.quantity <= max_quantity, f"an exit of {approval.quantity} from {held}"
             return
-        assert held * (1 if approval.side == "buy" else -1) <= 0, "an entry adds to a position"
+        adds_to = approval.adds_to or ZERO
+        assert max(held * (1 if approval.side == "buy" else -1), ZERO) == adds_to, "an entry ignores what is held"
         assert not self._halted, "a paused book opens nothing"
         assert not desk.breakers.halts(index), "a tripped breaker opens nothing"
         price = exact(float(desk.features.state.rows[index, f.PRICE]))
         notional = approval.quantity * price * instrument.multiplier
         equity = desk.portfolio.equity()
         assert notional >= instrument.min_notional
-        assert notional <= equity * exact(limits.max_position_pct) / 100
+        position = notional + adds_to * price * instrument.multiplier
+        assert position <= equity * exact(limits.max_position_pct) / 100
         if limits.max_order_notional is not None:
             assert notional <= exact(limits.max_order_notional)
         others = sum((self._exposure(other) for other in range(len(desk.book.instruments)) if other != index), ZERO)
-        assert others + notional <= equity * exact(limits.max_exposure_pct) / 100
+        assert others + position <= equity * exact(limits.max_exposure_pct) / 100
         self._entry_days.append(approval.observed_at // NS_PER_DAY)
         if limits.max_orders_per_day is not None:
             assert self._entry_days.count(self._entry_days[-1]) <= limits.max_orders_per_day
@@ -173,7 +182,13 @@ class Witness:
             earlier = self._orders_by_approval.setdefault(order.approval, [])
             held = abs(self.desk.portfolio.quantity(self.desk.features.index_of[order.instrument]))
             quantity = held if earlier else approval.quantity
-            assert (order.side, order.quantity) == (approval.side, quantity)
+            if earlier and order.exit_kind in PARTIAL_EXITS:
+                quantity = min(held, approval.quantity - sum(self._filled.get(name, ZERO) for name in earlier))
+            is_for_stop = order.role == "exit" and not approval.reduce_only  # finishes what a stop has begun
+            assert (order.side != approval.side, order.quantity) == (is_for_stop, quantity)
+            if is_for_stop:
+                assert order.reduce_only
+                return
             if earlier:
                 assert order.role == "exit", "two orders for one decision"
                 assert earlier[-1] not in self._unfilled, "an exit is requested again before the last one has ended"
@@ -210,7 +225,7 @@ class Witness:
         if entries:
             return 1 if entries[-1] == "buy" else -1
         held = self.desk.portfolio.quantity(index)
-        return 0 if any(order.role == "exit" for order in working) else (held > 0) - (held < 0)
+        return 0 if any(order.closes_all for order in working) else (held > 0) - (held < 0)
 
     def _check_state(self) -> None:
         """Check the accounts, and the numbers derived from the state."""

@@ -9,13 +9,18 @@ from msgspec.structs import replace
 
 from quorum.agents import pipeline
 from quorum.agents.pipeline import Desk
+from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument
 from quorum.strategies.runtime import REPLAY
 from tests.strategies.rules import rule_book, rule_file
 
 RULE = rule_file("return FLAT")
 FUTURE = Instrument(id="ES@x", kind="future", expiry="2030-03-15T13:30:00Z")
-BOOKS = replace(rule_book(RULE, models=3), instruments=(FUTURE,)), rule_book(replace(RULE, files=()), models=3)
+EXITS = ExitSettings(follow_rule=True)
+BOOKS = (
+    replace(rule_book(RULE, models=3), instruments=(FUTURE,), exits=EXITS),
+    rule_book(replace(RULE, files=()), models=3),
+)
 """A book with a rule and a future, and one with a model."""
 STEP = re.compile(r"(?P<events>[A-Z]\w+(?:, [A-Z]\w+)*) ─▶ (?P<agents>[a-z]+(?:, [a-z]+)*)")
 ANSWER = re.compile(r"(?P<agent>[a-z]+) ─ (?P<event>[A-Z]\w+)")

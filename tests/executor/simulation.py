@@ -13,6 +13,7 @@ from functools import partial
 from random import Random
 from typing import Any, TypeVar
 
+from msgspec import json
 from msgspec.structs import replace
 
 from quorum.connectors.testvenue.direct import DirectVenue
@@ -21,13 +22,15 @@ from quorum.connectors.testvenue.faults import FAULTS, Call, Fault, Faults
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.control import BookPaused, ClockTicked, KillSwitchPulled
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.decisions import ConsensusReached, TradeApproved
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementChanged
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Driver
 from tests.executor.invariants import check_agreement, is_protected, owned
 from tests.executor.world import ACCOUNT, KINDS, PLENTY, Clock, KilledError, World, market_of
+from tests.simulation.hostile import random_exits
 
 T = TypeVar("T")
 CALM_BOUND_S = 15
@@ -63,7 +66,8 @@ class _FreezingVenue(DirectVenue):
 
 
 class Session:
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, exits: bool = False) -> None:
+        """With `exits`, votes open the positions, and the desk manages them."""
         random = self.random = Random(seed)
         kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
         markets = [market_of(kind, base) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
@@ -80,7 +84,12 @@ class Session:
         strategy = {"stop_atr": random.choice((0.3, 1, 3)), "target_atr": random.choice((0.5, 2))}
         style = random.choice(("market", "market", "market", "twap", "twap", "chase", "post_only"))
         execution = {} if style == "market" else {"style": style, "steps": 3, "interval_s": 4}
-        self.world = World(self.engine, venue, self.clock.advance, account, strategy=strategy, execution=execution)
+        book: dict[str, Any] = {"strategy": strategy, "execution": execution}
+        if exits:
+            book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}
+            book |= {"strategy": strategy | {"mode": "consensus"}, "models": 3}
+        self.has_exits = exits
+        self.world = World(self.engine, venue, self.clock.advance, account, **book)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
         self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
         self.has_tiny_fills = self.is_thin and random.random() < 0.4
@@ -120,6 +129,8 @@ class Session:
         lost = sum(event.status == "lost" for event in world.written(PlacementChanged))
         self.counts.update(orders=len(self.engine.orders), fills=len(world.written(OrderFilled)), lost=lost)
         self.counts.update(faults=self.wire.struck.total())
+        self.counts.update(order.exit_kind for order in world.written(OrderRequested) if order.exit_kind)
+        self.counts.update("adds" for approval in world.written(TradeApproved) if approval.adds_to)
 
     def _crash(self) -> None:
         """Check that a fall through every stop closes long positions, however small their lots are."""
@@ -143,6 +154,10 @@ class Session:
     def _trade(self) -> None:
         random, key = self.random, self.random.choice(list(self.world.markets))
         target = random.choice(("long", "long" if self.world.markets[key].kind == "spot" else "short", "flat"))
+        if self.has_exits and target != "flat" and random.random() < 0.8:
+            vote: dict[str, Any] = {"question": "q", "confidence": 1.0, "agree": 3, "of": 3, "votes": ()}
+            self.world.tell(ConsensusReached, key, instrument=key, action="BUY" if target == "long" else "SELL", **vote)
+            return
         terms: dict[str, Any] = {"max_quantity": Decimal(random.randint(60, 3000)) / 1000}
         if random.random() < 0.5:
             terms["limit_price"] = round(float(self.engine.quotes[key].bid) + random.uniform(-0.3, 0.3), 2)
@@ -194,7 +209,7 @@ class Session:
 
     def _advance_schedules(self) -> None:
         world = self.world
-        if world.desk.orders.state.schedules:
+        if world.desk.orders.state.schedules or self.has_exits:
             for key, quote in self.engine.quotes.items():
                 world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
             world.tell(ClockTicked, "book")

@@ -98,7 +98,7 @@ class World:
             for key, m in self.markets.items()
         ]
         risk = {"manual_trades": True} | book.pop("risk", {})
-        self.desk = Desk(make_book(instruments, models=0, cash=str(PLENTY), risk=risk, **book))
+        self.desk = Desk(make_book(instruments, models=book.pop("models", 0), cash=str(PLENTY), risk=risk, **book))
         for minutes in range(4, 0, -1):
             for key in self.markets:
                 price = float(engine.quotes[key].bid)

@@ -47,7 +47,7 @@ NUMBERS = {
         TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance
         TradeApproved.target_distance TradeApproved.collar_price""",
     "size": """
-        PlacementStarted.quantity
+        PlacementStarted.quantity TradeApproved.adds_to
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": """

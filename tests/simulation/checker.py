@@ -42,6 +42,7 @@ from quorum.schemas.events.execution import (
 )
 from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation, price_of
 from tests.simulation.entries import Entries
+from tests.simulation.exits import mismanaged
 from tests.simulation.freshness import Freshness
 from tests.simulation.intents import Intents
 from tests.simulation.orders import Decision, End, Order
@@ -137,6 +138,8 @@ class Checker:
         self._intents.process(event, self)
         self._freshness.process(event, self)
         self._entries.process(event, self)
+        for text in mismanaged(event, self):
+            self._report("exits", event, event.key, text)
 
     def close(self) -> list[Violation]:
         """Return all violations after the last event."""

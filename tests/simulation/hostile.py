@@ -22,6 +22,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.execution import ExecutionSettings, Fees, Style
+from quorum.schemas.book.exits import ExitSettings, TakeProfit
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import (
     BacklogFound,
@@ -436,6 +437,30 @@ def styled_scenario_of(seed: int) -> Scenario:
     """Return a scenario with a style. Any 15 seeds in a row have each: alone, routed, and with manual trades."""
     scenario = with_style(scenario_of(seed), get_args(Style)[seed % 5])
     return (with_routing if seed % 3 == 1 else with_manual_trades)(scenario) if seed % 3 else scenario
+
+
+def random_exits(random: Random, minutes: int = 1) -> ExitSettings:
+    """Return settings that manage positions in several ways at once. `minutes` is the length of a bar."""
+    gains = sorted(random.sample((0.1, 0.2, 0.3, 0.45), random.choice((0, 0, 1, 3))))
+    return ExitSettings(
+        trail_atr=_maybe(random, 0.6, 0.2, 0.5, 2.0),
+        trail_pct=_maybe(random, 0.3, 0.3, 5.0),
+        break_even_atr=_maybe(random, 0.5, 0.1, 1.0),
+        min_step_atr=random.choice((0.001, 0.1, 0.25)),
+        max_hold_min=_maybe(random, 0.4, minutes, 10 * minutes),
+        take_profits=tuple(TakeProfit(at_atr=gain, close_pct=random.choice((10, 33))) for gain in gains),
+        add_every_atr=_maybe(random, 0.6, 0.05, 0.3),
+        max_adds=random.choice((1, 3)),
+    )
+
+
+def managed_scenario_of(seed: int) -> Scenario:
+    """Return a scenario with `exits`. Every other one also has a style, and perhaps routing or manual trades."""
+    scenario = styled_scenario_of(seed) if seed % 2 else scenario_of(seed)
+    book = scenario.book
+    exits = random_exits(Random(f"{seed}/exits"), book.features.bar_s // 60)
+    strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or 3.0)
+    return scenario._replace(book=replace(book, exits=exits, strategy=strategy))
 
 
 def run(scenario: Scenario) -> Run:

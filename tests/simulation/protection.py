@@ -79,7 +79,8 @@ class Position:
             return
         closing = [order for order in self._closers if order.sign * self.held < 0 and self._works(order, now)]
         if self._has_stop(self._entry) and now > self._opened_at + self._latency_ns:
-            covered = sum((self._left[order.request.id] for order in closing), ZERO)
+            replaced = {order.request.replaces for order in closing}
+            covered = sum((self._left[each.request.id] for each in closing if each.request.id not in replaced), ZERO)
             if covered < abs(self.held):
                 yield from self._report_once(
                     "unprotected", row, f"{self.held} held, orders to close {covered} at the venue"

@@ -36,7 +36,7 @@ function position(held, orders) {
     }),
     orders.length > 0 && table(`Working orders in ${held.instrument}`, orders, {
       Order: ({ order, is_accepted, is_canceling, resting }) => [
-        whyLink(order, format.words(order.role)), " ",
+        whyLink(order, format.words(order.exit_kind ?? order.role)), " ",
         is_canceling ? badge("canceling") : !is_accepted && badge("requested"),
         isOpen && order.protects && resting === "0" &&
           badge("not at the venue", order.role === "stop" ? "bad" : "warn"),

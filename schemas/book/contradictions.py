@@ -55,6 +55,8 @@ def _check_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         for date in (*hours.holidays, *hours.early_closes, *hours.utc_offsets):
             if day_of(date) is None:
                 yield f"risk.hours.{venue}", f"there is no date {date}; write year, month and day"
+
+
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     exits, strategy = book.exits, book.strategy
     gains = [level.at_atr for level in exits.take_profits]

@@ -43,6 +43,7 @@ from quorum.agents.risk.expiry import Expiry
 from quorum.agents.risk.hours import Hours
 from quorum.agents.risk.manual import Manual
 from quorum.agents.risk.routing import Router
+from quorum.agents.risk.size import Size
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS
 from quorum.agents.screen import Screen
@@ -81,7 +82,8 @@ class Desk(BulkDesk):
         self.authority = Authority(book)
         checks = book.risk.code
         own_risk = OwnRisk(book, checks, runtime, self.portfolio, self.orders, self.breakers) if checks else None
-        sizer: Sizer = Sizer(book, self.features, self.portfolio, self.breakers, self.orders, own_risk)
+        size = Size(book, self.features, self.trades)
+        sizer: Sizer = Sizer(book, self.features, self.portfolio, self.breakers, self.orders, own_risk, size)
         router = Router(book, self.features, sizer, self.strategy, self.orders)
         risk = Risk(book, sizer, self.orders, router)
         has_futures = any(instrument.expiry for instrument in book.instruments)

@@ -24,6 +24,7 @@ features:                                       # indicator lengths, in bars
   rsi: 14                                       # relative strength index
   atr: 14                                       # average true range, the unit of stops and targets
   volatility_decay: 0.94                        # decay of the exponentially weighted variance
+  regime_bars: 1000                             # usual volatility; a market with 1.5 times as much is turbulent
 
 text:                                           # which texts the models see
   keys: [BTC]                                   # only texts about these; [] takes all
@@ -103,9 +104,15 @@ strategy:
   target_atr: 20.0                              # take-profit distance from the entry; likewise
 
 risk:                                           # percentages are of equity
-  order_pct: 20.0                               # notional of a full-conviction trade
+  order_pct: 20.0                               # notional of a full-conviction trade; the most for any sizing
   order_quantity: null                          # fixed quantity instead
   scale_by_conviction: true                     # trade smaller at lower confidence
+  confidence_threshold: 0.7                     # below this confidence, the size is halved; 0: never
+  sizing: fixed_fraction                        # or volatility, risk_per_trade, kelly (docs/sizing.md)
+  target_volatility_pct: 5.0                    # sizing volatility: yearly volatility of one entry
+  risk_per_trade_pct: 0.5                       # sizing risk_per_trade: loss at the stop
+  kelly_fraction: 0.25                          # sizing kelly: share of the size that maximizes growth
+  min_kelly_trades: 30                          # sizing kelly: until so many have closed, trades are small
   max_position_pct: 25.0                        # per instrument
   max_exposure_pct: 50.0                        # gross, over all instruments
   max_order_notional: null                      # in USD; null: no limit
@@ -115,7 +122,9 @@ risk:                                           # percentages are of equity
   confirm_above_notional: null                  # a person must confirm larger trades
   confirm_within_s: 300                         # unconfirmed trades lapse after this
   manual_trades: false                          # accept trades from operators and MCP clients
+  log_checks: true                              # log what each pre-trade check measured (docs/risk.md)
   may_rise_to: {}                               # highest value per limit for commands; others can only be lowered
+  may_fall_to: {}                               # the same for lower bounds, which can otherwise only be raised
   code: null                                    # file with your own risk rules and breakers (docs/own-risk.md)
 
 breakers:                                       # block new risk, never exits or stops; null: off
@@ -125,6 +134,16 @@ breakers:                                       # block new risk, never exits or
   flash_move_pct: 2.0                           # move within one bar; halts the instrument
   max_failed_votes: 20                          # questions in a row without a usable answer
   cooldown_min: 60                              # pause after a losing streak, a flash move or an outage
+
+rag:                                            # holds entries back if similar trades lost (docs/memory.md); off until you set one of these
+  # min_similar_trades: 3                       # with fewer, the entry passes
+  # min_weighted_win_rate: 0.5                  # the entry is rejected below this; 0: only record
+  # max_similar_trades: 10                      # the nearest are used
+  # min_similarity: 0.5                         # 1 is the same situation
+  # half_life_days: 30                          # age at which a trade has half the weight
+  # max_age_days: 120                           # older trades do not count, so every refusal ends
+  # max_trades: 100000                          # closed trades to keep
+  # show_to_models: false                       # put similar trades into every question
 
 execution:                                      # how entries are sent (docs/execution-styles.md)
   style: market                                 # or limit, post_only, chase, twap; exits are always immediate

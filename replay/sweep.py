@@ -111,7 +111,9 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
         section: Any = changed
         try:
             for step in sections:
-                section = section[int(step)] if isinstance(section, list) else section.setdefault(step, {})
+                if isinstance(section, dict) and section.get(step) is None:
+                    section[step] = {}
+                section = section[int(step) if isinstance(section, list) else step]
             section[int(name) if isinstance(section, list) else name] = value
         except (AttributeError, IndexError, TypeError, ValueError):
             raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None

@@ -12,11 +12,11 @@ from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.checks.entry import TRIAL, Facts, Standing
 from quorum.agents.risk.checks.run import Checks
+from quorum.agents.risk.size import Size
 from quorum.agents.rules.money import (
     ZERO,
     exact,
     multiply,
-    percent_of,
     to_tick,
 )
 from quorum.agents.rules.sizing import (
@@ -41,10 +41,12 @@ class Sizer:
         breakers: Breakers,
         orders: Orders,
         own: OwnRisk | None,
+        size: Size,
     ) -> None:
         """Keep the other agents, whose state is read but never changed."""
         self.book, self._features, self._portfolio, self._breakers = book, features, portfolio, breakers
         self._orders, self._own = orders, own
+        self._size = size
         self.use(book.risk)
 
     def use(self, limits: RiskSettings) -> None:
@@ -66,11 +68,6 @@ class Sizer:
             return entry
         instrument, side, equity = entry.instrument, entry.side, entry.equity
         unit, tick = multiply(price, instrument.multiplier), instrument.tick_size
-        wanted = self._wanted_notional(event, unit, equity)
-        if event.fraction is not None:
-            wanted = multiply(wanted, exact(event.fraction))
-        if event.max_quantity is not None:
-            wanted = min(wanted, multiply(event.max_quantity, unit))
         sizing = Sizing(
             proposal=event.id,
             index=index,
@@ -79,10 +76,13 @@ class Sizer:
             price=to_tick(price, tick),
             clamps=[],
             max_notional=ZERO,
-            wanted=wanted,
             adds_to=self._orders.open_on(index, side),
             **levels_on_tick(event, tick, side),
         )
+        wanted = self._size.wanted(self.limits, event, sizing, unit, equity)
+        if isinstance(wanted, Denial):
+            return wanted
+        sizing.wanted = wanted
         own = None if standing is TRIAL or event.needs_confirmation else self._own  # a failing rule halts the book
         return self.checks.cut(entry, sizing, wanted, own) or sizing
 
@@ -106,14 +106,8 @@ class Sizer:
         if isinstance(entry, Denial):
             return entry
         sizing.price = to_tick(entry.price, entry.instrument.tick_size)
-        return self.checks.cut(entry, sizing, multiply(sizing.quantity, self._portfolio.unit(sizing.index)), self._own)
-
-    def _wanted_notional(self, event: TradeProposed, unit: Decimal, equity: Decimal) -> Decimal:
-        limits = self.limits
-        if limits.order_quantity is not None:
-            return multiply(limits.order_quantity, unit)
-        full = percent_of(equity, self.exact["order_pct"])
-        return multiply(full, exact(event.conviction)) if limits.scale_by_conviction else full
+        wanted = self._size.still_wanted(self.limits, sizing, self._portfolio.unit(sizing.index), entry.equity)
+        return wanted if isinstance(wanted, Denial) else self.checks.cut(entry, sizing, wanted, self._own)
 
     def backlog(self) -> Denial | None:
         """Return a denial while the book catches up after an outage. Commands are then as old as the prices."""

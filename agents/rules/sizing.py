@@ -16,6 +16,8 @@ from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_boun
 from quorum.schemas.events.decisions import Checked, Clamp, Route, Target, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import Side
 
+SCALINGS = ("conviction", "confidence_threshold", "fraction")
+"""Clamps that follow from the signal and not from a limit."""
 BARS_TO_FILL = 2
 """Minimum time for an entry to fill, in bars. On a simulated venue, an entry that arrives within a bar fills at its
 close."""
@@ -25,6 +27,8 @@ Reason = Literal[
     "paused",
     "kill switch",
     "stale price",
+    "volatility is not measured yet",
+    "the price stands still",
     "waiting for the other venues' bars",
     "the old position is still closing",
     "the position has changed since",
@@ -231,8 +235,9 @@ def cut_to_limits(
     quantity = floor_to_step(divide(notional, unit), instrument.lot_size)
     if not quantity or multiply(quantity, unit) < instrument.min_notional:
         smallest = "min_notional" if quantity else "lot_size"
-        limit, value = (clamps[-1].limit, clamps[-1].value) if clamps else (smallest, getattr(instrument, smallest))
-        why = clamps[-1].reason if clamps else ""
+        cuts = [clamp for clamp in clamps if clamp.limit not in SCALINGS]
+        limit, value = (cuts[-1].limit, cuts[-1].value) if cuts else (smallest, getattr(instrument, smallest))
+        why = cuts[-1].reason if cuts else ""
         return Denial("too small", limit, str(value), why or str(to_cent(notional)))
     return quantity, plain(min([bound.most for bound in bounds if bound.is_notional]))
 
@@ -291,6 +296,8 @@ RECONSIDERED: dict[Reason, When] = {
     "paused": When.EVENT,
     "kill switch": When.EVENT,
     "stale price": When.NEXT_BAR,
+    "volatility is not measured yet": When.NEXT_BAR,
+    "the price stands still": When.NEXT_BAR,
     "waiting for the other venues' bars": When.NEXT_BAR,
     "the old position is still closing": When.NEXT_BAR,
     "the position has changed since": When.NEXT_BAR,

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from types import NoneType
+from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 
-from quorum.schemas.book.starter import descriptions
+from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ SHORT_NAMES = {
     "MIN_SIMILAR_TRADES": "rag.min_similar_trades",
     "MIN_WEIGHTED_WIN_RATE": "rag.min_weighted_win_rate",
 }
-_FIXED = ("models.", "strategy.rule", "risk.code", "analysts.prompt")
+_FIXED = ("strategy.rule", "risk.code", "analysts.prompt")
 """No variable may choose the code that runs, or what is sent to whom."""
 _SHARED = {"venue"}
 """Sections whose prefix has other uses: `QUORUM_VENUE_…` also holds API keys."""
@@ -43,8 +44,7 @@ def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
 
 def _variables(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variable that overrides each setting. An empty one counts as unset, as Compose passes those."""
-    paths = [path for path in descriptions() if "." in path and not path.startswith(_FIXED)]
-    known = SHORT_NAMES | {PREFIX + path.replace(".", "_").upper(): path for path in paths}
+    known = SHORT_NAMES | {PREFIX + path.replace(".", "_").upper(): path for path in _paths() if path not in _FIXED}
     found: dict[str, str] = {}
     for name, value in sorted(environment.items()):
         if value and name in known:
@@ -54,6 +54,13 @@ def _variables(environment: Mapping[str, str]) -> dict[str, str]:
         elif value:
             _refuse_typo(name, known)
     return found
+
+
+def _paths() -> Iterator[str]:
+    """Yield the path of every setting in a section of the book."""
+    for section, hint in get_type_hints(Book).items():
+        for kind in get_args(hint) if NoneType in get_args(hint) else (hint,):
+            yield from (f"{section}.{name}" for name in getattr(kind, "__struct_encode_fields__", ()))
 
 
 def _refuse_typo(name: str, known: Mapping[str, str]) -> None:

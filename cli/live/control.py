@@ -103,7 +103,7 @@ def limits(
 ) -> None:
     """Change risk limits; the log records who did it and why.
 
-    A limit can be lowered, and raised up to the book's own value or `risk.may_rise_to`. For breakers, `rag` and all
+    A limit can be tightened, and loosened as far as the book allows (docs/overrides.md). For breakers, `rag` and all
     other settings, use `quorum books apply`. Exit codes: those of `pause`.
 
     Example: quorum control limits my order_pct=5 --reason "thin holiday market"
@@ -116,7 +116,7 @@ def limits(
 
 
 def _limit(text: str) -> tuple[str, float]:
-    from quorum.agents.rules.sizing import NUMERIC_LIMITS
+    from quorum.schemas.book.risk import NUMERIC_LIMITS
 
     name, _, value = text.removeprefix("risk.").partition("=")
     if name not in NUMERIC_LIMITS:

@@ -14,6 +14,7 @@ import msgspec
 
 from quorum.agents.consensus import takes_side
 from quorum.agents.rules.money import plain, quantize
+from quorum.agents.rules.sizing import SCALINGS
 from quorum.replay.log import JOURNAL
 from quorum.replay.measures.calibration import Calibration, calibrations
 from quorum.replay.rundir import RunDir
@@ -277,7 +278,7 @@ def read_rulings(run: RunDir) -> Rulings:
         match ruling:
             case TradeApproved():
                 record.approved += 1
-                record.clamped += bool(ruling.clamps)
+                record.clamped += any(clamp.limit not in SCALINGS for clamp in ruling.clamps)
             case TradeRejected():
                 _count(record.rejected, f"{ruling.reason}: {ruling.limit}" if ruling.limit else ruling.reason)
                 _append_limited(refusals, ruling)

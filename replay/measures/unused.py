@@ -13,6 +13,12 @@ from quorum.schemas.events.execution import OrderFilled
 
 LEVELS = {"strategy.stop_atr": "stop", "strategy.target_atr": "target"}
 """Settings that place the stop and target of an entry if the vote does not."""
+_METHOD_OF = {
+    "target_volatility_pct": "volatility",
+    "risk_per_trade_pct": "risk_per_trade",
+    "kelly_fraction": "kelly",
+    "min_kelly_trades": "kelly",
+}
 _LIMITS = ("max_position_pct", "max_exposure_pct", "max_order_notional", "max_orders_per_day", "max_price_age_s")
 
 
@@ -64,6 +70,9 @@ class SettingsWatch:
             found["strategy.override_confidence"] = f"strategy.mode is {book.strategy.mode}"
         if book.risk.order_quantity is not None:
             found["risk.order_pct"] = "risk.order_quantity fixes the size"
+        for setting, method in _METHOD_OF.items():
+            if method != book.risk.sizing:
+                found[f"risk.{setting}"] = f"risk.sizing is {book.risk.sizing}"
         for rule, setting in BREAKER_SETTINGS.items():
             if rule not in self._met:
                 found[f"breakers.{setting}"] = "that breaker never tripped"

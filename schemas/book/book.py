@@ -312,7 +312,7 @@ class Book(Section, frozen=True, kw_only=True):
     @property
     def keeps_trades(self) -> bool:
         """Whether a decision depends on the book's closed trades."""
-        return self.rag is not None
+        return self.risk.sizing == "kelly" or self.rag is not None
 
     @property
     def questions_depend_on_trades(self) -> bool:

@@ -29,6 +29,8 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "venue.maker_bps", "the maker rebate is larger than the taker fee"
     if book.strategy.settings and isinstance(book.strategy.rule, str):
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
+    if book.risk.order_quantity is not None and book.risk.sizing != "fixed_fraction":
+        yield "risk.sizing", "has no effect while risk.order_quantity fixes the size; remove one of them"
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
     yield from _exit_contradictions(book)

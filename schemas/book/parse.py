@@ -11,6 +11,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.values import record_test
 
 FILE_DEFAULTS: dict[str, object] = {
+    "risk.confidence_threshold": 0.7,
     "features.regime_bars": 1000,
     "risk.log_checks": True,
 }

@@ -17,6 +17,7 @@ from quorum.schemas.book.settings import (
     Quantity,
     Seconds,
     Section,
+    Share,
     Weight,
     within,
 )
@@ -59,7 +60,17 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Position sizes and limits. Percentages are of equity. `RulesChanged` can tighten any of the numbers."""
 
     order_pct: Percent = 10.0
-    """Notional of a trade with full conviction."""
+    """Notional of a trade with full conviction. Methods other than `fixed_fraction` ask for this much at most."""
+    sizing: Literal["fixed_fraction", "volatility", "risk_per_trade", "kelly"] = "fixed_fraction"
+    target_volatility_pct: Percent = 5.0
+    """For `volatility`: the annualized standard deviation of one entry's value."""
+    risk_per_trade_pct: Percent = 0.5
+    """For `risk_per_trade`: what one entry loses at its stop."""
+    kelly_fraction: Share = 0.25
+    min_kelly_trades: Count = 30
+    """Number of closed trades from which `kelly` trusts the win rate."""
+    confidence_threshold: Share | None = None
+    """Below this confidence, the size is halved. 0.7 in a book's file. Null also omits clamps for conviction."""
     order_quantity: Quantity | None = None
     """Fixed quantity of every entry. Replaces the share of equity."""
     scale_by_conviction: bool = True

@@ -116,9 +116,15 @@ exits:  # managing open positions (docs/exits.md); null: off
   min_resize_pct: 10.0  # smallest change of size that is traded, in percent of a full entry
 
 risk:  # percentages are of equity
-  order_pct: 20.0  # notional of a full-conviction trade
+  order_pct: 20.0  # notional of a full-conviction trade; the most for any sizing
   order_quantity: null  # fixed quantity instead
   scale_by_conviction: true  # trade smaller at lower confidence
+  confidence_threshold: 0.7  # below this confidence, the size is halved; 0: never
+  sizing: fixed_fraction  # or volatility, risk_per_trade, kelly (docs/sizing.md)
+  target_volatility_pct: 5.0  # sizing volatility: yearly volatility of one entry
+  risk_per_trade_pct: 0.5  # sizing risk_per_trade: loss at the stop
+  kelly_fraction: 0.25  # sizing kelly: share of the size that maximizes growth
+  min_kelly_trades: 30  # sizing kelly: until so many have closed, trades are small
   max_position_pct: 25.0  # per instrument
   max_exposure_pct: 50.0  # gross, over all instruments
   max_net_exposure_pct: null  # long less short; docs/risk.md explains every check

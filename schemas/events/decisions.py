@@ -180,6 +180,8 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     target: Target
     conviction: Share
     """From 0 to 1; scales the size."""
+    confidence: Share | None = None
+    """For `risk.confidence_threshold`: the vote's confidence, if `conviction` also includes a size hint."""
     price: Price
     """Market price at the time of the proposal."""
     reason: Note

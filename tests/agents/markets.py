@@ -142,6 +142,8 @@ def books(draw: st.DrawFn, market: Market) -> Book:
             "target_atr": maybe(2.0),
         },
         risk={
+            "sizing": draw(st.sampled_from(["fixed_fraction", "volatility", "risk_per_trade", "kelly"])),
+            "min_kelly_trades": 2,
             "order_pct": draw(st.sampled_from([10.0, 60.0])),
             "max_position_pct": draw(st.sampled_from([25.0, 90.0])),
             "max_exposure_pct": draw(st.sampled_from([30.0, 150.0])),

@@ -14,7 +14,12 @@ from tests.agents.answers import approval, filled, proposal
 from tests.agents.builders import BTC, ETH, bar, clock, make_book
 from tests.agents.scene import Scene, all_of
 
-LOOSE_LIMITS: dict[str, Any] = {"order_pct": 10.0, "max_position_pct": 1e6, "max_exposure_pct": 1e6}
+LOOSE_LIMITS: dict[str, Any] = {
+    "order_pct": 10.0,
+    "max_position_pct": 1e6,
+    "max_exposure_pct": 1e6,
+    "confidence_threshold": None,
+}
 """Limits that never cut an order."""
 
 

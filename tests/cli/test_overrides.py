@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,10 @@ BOOK = SESSION / "book.yaml"
         ("QUORUM_RISK_ORDER_PCT", "", "risk.order_pct", 40.0),
         ("QUORUM_BREAKERS_MAX_DRAWDOWN_PCT", "null", "breakers.max_drawdown_pct", None),
         ("QUORUM_STRATEGY_HOLD_EXITS", "true", "strategy.hold_exits", True),
+        ("CONFIDENCE_THRESHOLD", "0.8", "risk.confidence_threshold", 0.8),
+        ("MIN_SIMILAR_TRADES", "5", "rag.min_similar_trades", 5),
+        ("MIN_WEIGHTED_WIN_RATE", "0.4", "rag.min_weighted_win_rate", 0.4),
+        ("QUORUM_RAG_MAX_AGE_DAYS", "9", "rag.max_age_days", 9),
         ("QUORUM_VENUE_TAKER_BPS", "2.5", "venue.taker_bps", 2.5),
         ("QUORUM_VENUE_BINANCE_KEY", "secret", "venue.taker_bps", 10.0),
     ],
@@ -65,3 +70,23 @@ def test_a_run_logs_its_overrides_and_ignores_later_ones(monkeypatch: pytest.Mon
     assert quorum("audit", run).code == 0
     assert quorum("whatif", run, "--set", "venue.taker_bps=1", "--out", other).code == 0
     assert load_book(run / "book.json").risk.order_pct == RunDir(other).book().risk.order_pct == 5
+
+
+def test_variables_that_disagree_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CONFIDENCE_THRESHOLD", "0.8")
+    monkeypatch.setenv("QUORUM_RISK_CONFIDENCE_THRESHOLD", "0.6")
+    assert "unset one" in refusal("replay", BOOK)
+
+
+def test_the_book_of_an_old_run_does_not_get_the_defaults_of_a_file(tmp_path: Path) -> None:
+    shutil.unpack_archive(SESSION.with_name("frozen-session.zip"), tmp_path)
+    books = [load_book(tmp_path / "session" / name) for name in ("book.json", "book.yaml")]
+    assert [book.risk.confidence_threshold for book in books] == [None, 0.7]
+
+
+@pytest.mark.parametrize(
+    ("change", "reason", "advice"),
+    [("order_pct=5", " ", "say why"), ("order_pct", "a", "LIMIT=NUMBER"), ("breakers.cooldown_min=1", "a", "apply")],
+)
+def test_a_bad_change_of_limits_is_not_sent(change: str, reason: str, advice: str) -> None:
+    assert advice in refusal("control", "limits", "btc", change, "--reason", reason)

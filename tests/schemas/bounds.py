@@ -73,6 +73,7 @@ NUMBERS = {
     "not positive": "PricePart.drawdown",
     "0 to 1": """
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
+        TradeProposed.confidence
         Vote.confidence QuestionScreened.confidence TradeProposed.conviction OutcomeMeasured.confidence
         SentimentMeasured.positive_share Neighbour.similarity Neighbour.weight TradesRecalled.win_rate
         SentimentMeasured.negative_share""",

@@ -43,6 +43,7 @@ from quorum.schemas.topics import TOPICS
 START = 19_723 * NS_PER_DAY  # 2024-01-01
 CASH = 100_000
 NAMES = ("A/USD@x", "B/USD@x", "C/USD@x", "D/USD@x")
+SIZING_BY_EMA = {1: "fixed_fraction", 2: "kelly", 3: "risk_per_trade", 5: "volatility"}
 CHANGED = ("order_pct", "max_position_pct", "max_exposure_pct")
 """Risk limits that operators change during a run."""
 LATENCIES_MS = (0, 0, 100, 100, 1_000, 5_000, 30_000, 60_000)
@@ -228,7 +229,9 @@ def _book(random: Random, instruments: list[dict[str, Any]], minutes: int) -> Bo
             },
             "risk": {
                 "order_pct": order_pct,
-                "order_quantity": _maybe(random, 0.1, instruments[0]["lot_size"]),
+                "order_quantity": (quantity := _maybe(random, 0.1, instruments[0]["lot_size"])),
+                "sizing": "fixed_fraction" if quantity or order_pct < 50.0 else SIZING_BY_EMA[fast],
+                "min_kelly_trades": 2,
                 "scale_by_conviction": random.random() < 0.5,
                 "max_position_pct": random.choice((5.0, 25.0, 25.0, 100.0, 300.0)),
                 "max_exposure_pct": random.choice((25.0, 50.0, 100.0, 400.0)),

@@ -2,12 +2,12 @@
 
 A new question about an instrument waits until the last one of its kind can no longer be answered. Questions consist of
 typed parts that cite the events they reflect. They contain nothing about the portfolio, so a what-if run with other
-limits asks the same questions and finds the same recorded answers.
+limits asks the same questions and finds the same recorded answers. The exception is `rag.show_to_models`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import sha256
 from typing import Literal
 
@@ -27,6 +27,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, PromptPart, TextPart, VerdictRequested
 
 INSTRUCTIONS = {
@@ -99,13 +100,16 @@ class Analysts(Agent[AnalystsState]):
     name = "analysts"
     by_instrument = ("asked_at", "asked_price", "news_asked_at")
 
-    def __init__(self, book: Book, features: Features) -> None:
-        """`features` provides the numbers that a question shows."""
+    def __init__(
+        self, book: Book, features: Features, similar: Callable[[int, int, int], tuple[Neighbour, ...]]
+    ) -> None:
+        """`features` provides the numbers that a question shows, `similar` the trades by instrument, side and time."""
         n = len(book.instruments)
         asked_at, asked_price = np.zeros(n, np.int64), np.zeros(n)
         state = AnalystsState(asked_at=asked_at, asked_price=asked_price, news_asked_at=[0] * n, texts=[])
         super().__init__(book, state)
         self._features = features
+        self._similar = similar if book.questions_depend_on_trades else None
         self.every = book.analysts.every_min * NS_PER_MIN
         """Interval between scheduled questions, in ns."""
         self._deadline = book.analysts.deadline_s * NS_PER_S
@@ -207,7 +211,7 @@ class Analysts(Agent[AnalystsState]):
         instrument = self._features.instruments[index]
         price = self._price_part(index, cause.observed_at)
         self.state.asked_at[index], self.state.asked_price[index] = price.observed_at, price.close
-        parts: tuple[PromptPart, ...] = (price, *self._text_parts(instrument, cause.observed_at))
+        parts: tuple[PromptPart, ...] = (price, *self.text_parts(instrument, cause.observed_at))
         prompt = (self._instruction, *parts)
         prompt_sha256 = digest_of(self._instruction_line, parts)
         question = derived_id(cause.id, f"{self.book.name}/{self.name}:{instrument}", 0)
@@ -233,7 +237,7 @@ class Analysts(Agent[AnalystsState]):
         last = max(texts[-1].observed_at if texts else -1, toned[-1][0] if toned else -1)
         return last + self.book.text.window_min * NS_PER_MIN if last >= 0 else -1
 
-    def _text_parts(self, instrument: str, now: int) -> list[TextPart]:
+    def text_parts(self, instrument: str, now: int) -> list[TextPart]:
         """Return the newest vetted texts about an instrument, newest first."""
         oldest = now - self.book.text.window_min * NS_PER_MIN
         parts: list[TextPart] = []
@@ -266,4 +270,6 @@ class Analysts(Agent[AnalystsState]):
             bars=int(numbers.bars),
             text_count=count,
             text_sentiment=tone,
+            similar_longs=self._similar(index, 1, now) if self._similar else (),
+            similar_shorts=self._similar(index, -1, now) if self._similar else (),
         )

@@ -10,6 +10,8 @@
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
     ClockTicked ─▶ expiry                                          (has the strategy close or roll a future)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
+    PositionChanged ─▶ trades ─ TradeClosed                        (if the book learns from its trades)
+    TradeProposed ─▶ trades ─ TradesRecalled                       (similar trades, by which risk judges an entry)
     FundingPaid, PositionAdjusted ─▶ portfolio ─ PositionChanged
 
 An event goes to every agent that handles its type, in the order of `Desk.agents`. Each answer is dispatched in the same
@@ -75,15 +77,17 @@ class Desk(BulkDesk):
         self.strategy = Strategy(book, self.features, self.orders, self.rule or model)
         managed = self.features, self.portfolio, self.orders, self.strategy, self.rule or model
         self.exits = Exits(book, *managed) if book.exits.is_on else None
-        self.analysts = Analysts(book, self.features)
         self.outcomes = Outcomes(book, self.features)
-        self.trades = Trades(book, self.features, self.strategy, self.orders, self.portfolio)
+        self.analysts = Analysts(book, self.features, lambda *entry: self.trades.similar_now(*entry))  # noqa: PLW0108
+        self.trades: Trades = Trades(book, self.features, self.strategy, self.orders, self.portfolio, self.analysts)
         """Stays empty unless `book.keeps_trades`."""
         self.authority = Authority(book)
         checks = book.risk.code
         own_risk = OwnRisk(book, checks, runtime, self.portfolio, self.orders, self.breakers) if checks else None
         size = Size(book, self.features, self.trades)
-        sizer: Sizer = Sizer(book, self.features, self.portfolio, self.breakers, self.orders, own_risk, size)
+        sizer: Sizer = Sizer(
+            book, self.features, self.portfolio, self.breakers, self.orders, self.trades, own_risk, size
+        )
         router = Router(book, self.features, sizer, self.strategy, self.orders)
         risk = Risk(book, sizer, self.orders, router)
         has_futures = any(instrument.expiry for instrument in book.instruments)

@@ -227,7 +227,7 @@ class SharedData:
         if self._run is None:
             return None
         settings = book.name, book.analysts, book.consensus, book.strategy.override_confidence
-        key = msgspec.json.encode(settings)
+        key = msgspec.json.encode((*settings, book.questions_depend_on_trades))
         if key not in self._loaded:
             self._loaded[key] = load_recorded_answers(self._run, book, self._recorded)
         return self._loaded[key]
@@ -302,7 +302,9 @@ def _archive_settings(book: Book) -> tuple[object, ...]:
 
 
 def _question_settings(book: Book) -> bytes:
-    """Return the settings that determine which questions are asked. Limits, stops and fees do not."""
+    """Return the settings that determine which questions are asked. Limits, stops and fees usually do not."""
+    if book.questions_depend_on_trades:
+        return encode(book)
     return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus))
 
 

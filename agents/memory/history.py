@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import msgspec
 import numpy as np
 
+from quorum.agents.memory.nearest import nearest
 from quorum.agents.memory.situation import DIMENSIONS
 from quorum.schemas.events.trades import Direction, Situation, TradeClosed
 from quorum.schemas.fields import Regime
@@ -58,7 +60,8 @@ class History:
         """Keep at most `most` trades in `stored`. Its arrays become views of buffers with room to grow."""
         self.stored, self._most = stored, most
         self._facts = stored.facts = stored.facts.view(FACTS)[-most:]  # a snapshot omits the names of the fields
-        self._vectors = stored.vectors = stored.vectors[-most:]
+        self._columns = stored.vectors[-most:].T.copy()
+        stored.vectors = self._columns.T
         self._end = len(self)
         self._index_of = {labels: index for index, labels in enumerate(stored.labels)}
 
@@ -68,16 +71,24 @@ class History:
         if self._end == len(self._facts):
             self._end = len(self)
             self._facts = np.concatenate([stored.facts, np.zeros(self._end + 1, FACTS)])
-            self._vectors = np.concatenate([stored.vectors, np.zeros((self._end + 1, DIMENSIONS), np.int8)])
+            self._columns = np.zeros((DIMENSIONS, len(self._facts)), np.int8)
+            self._columns[:, : self._end] = stored.vectors.T
         labels = trade.instrument, trade.side, s.regime, s.models, s.patterns
         index = self._index_of.setdefault(labels, len(stored.labels))
         if index == len(stored.labels):
             stored.labels.append(labels)
         facts = trade.opened_at, trade.observed_at, float(trade.pnl), trade.return_pct, index, s.hour, s.weekday
-        self._facts[self._end], self._vectors[self._end] = facts, np.frombuffer(s.vector, np.int8)
+        self._facts[self._end], self._columns[:, self._end] = facts, np.frombuffer(s.vector, np.int8)
         self._end += 1
         kept = slice(max(0, self._end - self._most), self._end)
-        stored.count, stored.facts, stored.vectors = stored.count + 1, self._facts[kept], self._vectors[kept]
+        stored.count, stored.facts, stored.vectors = stored.count + 1, self._facts[kept], self._columns.T[kept]
+
+    def near(self, vector: bytes, since: int, most: int, within: int) -> list[tuple[PastTrade, int]]:
+        """Return the nearest trades that closed at `since` or later, with their squared distances. See `nearest`."""
+        oldest = self._end - len(self)
+        first = oldest + bisect_left(self.stored.facts["closed_at"], since)
+        found = nearest(self._columns, first, self._end, np.frombuffer(vector, np.int8), most, within)
+        return [(self[index - oldest], squared) for index, squared in found.tolist()]
 
     def __len__(self) -> int:
         """Return the number of trades that are kept."""

@@ -6,12 +6,14 @@ in different instruments compare. A typical difference in one indicator is about
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import frexp, sqrt
 
 import numpy as np
 
 from quorum.agents import features as f
 from quorum.agents.frame import Floats
+from quorum.agents.text.meaning import embed
 
 MEANING = 12
 """Number of principal components of the texts' meaning."""
@@ -22,8 +24,8 @@ _EXTENDED_ATR = 3
 _JUMP_DEVIATIONS = 2
 
 
-def vector_of(side: int, row: Floats, regime: str, tone: tuple[int, float]) -> bytes:
-    """Return the vector of an entry, given the instrument's features, and the number and mean score of its texts."""
+def vector_of(side: int, row: Floats, regime: str, tone: tuple[int, float], texts: Sequence[str]) -> bytes:
+    """Return the vector of an entry. `tone` is the number of recent texts and their mean score."""
     r = row.tolist()
     price, atr = r[f.PRICE], r[f.ATR]
     values = (
@@ -39,7 +41,7 @@ def vector_of(side: int, row: Floats, regime: str, tone: tuple[int, float]) -> b
         32 * (regime == "turbulent"),
         8 * _octaves(1 + tone[0]),
         48 * tone[1],
-        *[0] * MEANING,
+        *_meaning(texts),
     )
     return np.array([round(max(-LIMIT, min(LIMIT, value))) for value in values], np.int8).tobytes()
 
@@ -57,6 +59,15 @@ def patterns_of(side: int, row: Floats) -> tuple[str, ...]:
         "fading_jump": jump <= -_JUMP_DEVIATIONS,
     }
     return tuple(name for name, is_true in applies.items() if is_true)
+
+
+def _meaning(texts: Sequence[str]) -> list[float]:
+    """Return what the texts are about, as a direction of length 24; zeros without texts."""
+    total = np.zeros(MEANING, np.int64)
+    for text in texts:
+        total += np.frombuffer(embed(text), np.int8, MEANING)
+    length = sqrt(int((total * total).sum()))
+    return [24 * _ratio(part, length) for part in total.tolist()]
 
 
 def _strength(row: Floats) -> float:

@@ -11,8 +11,10 @@ from decimal import Decimal
 import msgspec
 
 from quorum.agents.agent import Agent, Handler, State
+from quorum.agents.analysts import Analysts
 from quorum.agents.features import Features
 from quorum.agents.memory.history import History, Stored
+from quorum.agents.memory.similar import similar, win_rate
 from quorum.agents.memory.situation import patterns_of, vector_of
 from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.orders import Orders
@@ -26,7 +28,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.memory import RagSettings
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
-from quorum.schemas.events.trades import Situation, TradeClosed
+from quorum.schemas.events.trades import Neighbour, Situation, TradeClosed, TradesRecalled
 
 MAX_PENDING = 256
 """Maximum number of undecided proposals, and of unfilled approvals, to keep. That is four per instrument."""
@@ -64,6 +66,8 @@ class TradesState(State, kw_only=True):
     entries: list[Entry | None]
     closed: Stored = msgspec.field(default_factory=Stored)
     totals: Totals = msgspec.field(default_factory=Totals)
+    recalled: TradesRecalled | None = None
+    """What was recalled for the last proposed entry. Risk judges the entry by it."""
 
 
 class Trades(Agent[TradesState]):
@@ -73,16 +77,23 @@ class Trades(Agent[TradesState]):
     by_instrument = ("trips", "entries")
 
     def __init__(
-        self, book: Book, features: Features, strategy: Strategy, orders: Orders, portfolio: Portfolio
+        self,
+        book: Book,
+        features: Features,
+        strategy: Strategy,
+        orders: Orders,
+        portfolio: Portfolio,
+        analysts: Analysts,
     ) -> None:
-        """`features` and `strategy` provide the situation, `orders` the approval behind a fill."""
+        """`features`, `strategy` and `analysts` provide the situation, `orders` the approval behind a fill."""
         n = len(book.instruments)
         super().__init__(book, TradesState(trips=[OpenTrade() for _ in range(n)], entries=[None] * n))
         self._features, self._strategy, self._orders, self._portfolio = features, strategy, orders, portfolio
+        self._analysts, self._rag = analysts, book.rag or RagSettings()
         self._restored()
 
     def _restored(self) -> None:
-        self.closed = History(self.state.closed, (self.book.rag or RagSettings()).max_trades)
+        self.closed = History(self.state.closed, self._rag.max_trades)
 
     def adapt(self, before: Book) -> None:
         """Note the positions that are open already, so that adding to one does not begin a trade."""
@@ -108,23 +119,36 @@ class Trades(Agent[TradesState]):
         row, vote = self._features.state.rows[k], self._strategy.state.votes[k]
         action, regime = "BUY" if side > 0 else "SELL", regime_of(row)
         instrument = self._features.instruments[k]
+        texts = [part.text for part in self._analysts.text_parts(instrument, now)]
         return Situation(
             regime=regime,
             hour=now % NS_PER_DAY * 24 // NS_PER_DAY,
             weekday=(now // NS_PER_DAY + _THURSDAY) % 7,
             models=tuple(sorted(each.model for each in vote.votes if each.action == action)) if vote else (),
             patterns=patterns_of(side, row),
-            vector=vector_of(side, row, regime, self._features.tone(instrument, now)),
+            vector=vector_of(side, row, regime, self._features.tone(instrument, now), texts),
         )
 
+    def similar_now(self, k: int, side: int, now: int) -> tuple[Neighbour, ...]:
+        """Return the closed trades that are most similar to an entry in the `k`-th instrument."""
+        return similar(self.closed, self.situation_now(k, side, now).vector, now, self._rag)
+
     def on_trade_proposed(self, event: TradeProposed) -> Iterable[Event]:
-        """Keep the situation of an entry, which may have to wait for a person."""
-        proposed = self.state.proposed
-        if event.target != "flat":
-            proposed[event.id] = self.situation(event)
-            if len(proposed) > MAX_PENDING:
-                del proposed[next(iter(proposed))]
-        return ()
+        """Keep the situation of an entry, which may have to wait for a person, and recall similar trades."""
+        if event.target == "flat":
+            return ()
+        proposed, key = self.state.proposed, event.instrument
+        situation = proposed[event.id] = self.situation(event)
+        if len(proposed) > MAX_PENDING:
+            del proposed[next(iter(proposed))]
+        if self.book.rag is None:
+            return ()
+        neighbours = similar(self.closed, situation.vector, event.observed_at, self._rag)
+        rate = win_rate(neighbours, self._rag)
+        self.state.recalled = self.emit(
+            TradesRecalled, event, key, instrument=key, neighbours=neighbours, win_rate=rate
+        )
+        return (self.state.recalled,)
 
     def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
         """Forget the situation."""

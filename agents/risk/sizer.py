@@ -7,6 +7,7 @@ from decimal import Decimal
 from quorum.agents import features as f
 from quorum.agents.breakers import Breakers
 from quorum.agents.features import Features
+from quorum.agents.memory.trades import Trades
 from quorum.agents.orders import Orders
 from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.portfolio import Portfolio
@@ -40,12 +41,13 @@ class Sizer:
         portfolio: Portfolio,
         breakers: Breakers,
         orders: Orders,
+        trades: Trades,
         own: OwnRisk | None,
         size: Size,
     ) -> None:
         """Keep the other agents, whose state is read but never changed."""
         self.book, self._features, self._portfolio, self._breakers = book, features, portfolio, breakers
-        self._orders, self._own = orders, own
+        self._orders, self._trades, self._own = orders, trades, own
         self._size = size
         self.use(book.risk)
 
@@ -54,7 +56,9 @@ class Sizer:
         self.limits = limits
         numbers = {name: getattr(limits, name) for name in NUMERIC_LIMITS}
         self.exact = {name: exact(number) for name, number in numbers.items() if number is not None}
-        self.facts = Facts(self.book, self._features, self._portfolio, self._breakers, self._orders, limits, self.exact)
+        self.facts = Facts(
+            self.book, self._features, self._portfolio, self._breakers, self._orders, self._trades, limits, self.exact
+        )
         self.checks = Checks(self.facts)
 
     def price(self, index: int, proposed: float | None = None) -> Decimal:

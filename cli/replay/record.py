@@ -171,6 +171,13 @@ def print_estimate(book: Book, found: list[Estimate]) -> None:
     ]
     limits = ", ".join(f"${cap} per {span}" for span, cap in caps) or "none: spending is unlimited"
     console.print(f"budget of all models: {limits}", highlight=False, soft_wrap=True)
+    if book.questions_depend_on_trades:
+        console.print(
+            "With rag.show_to_models, questions change with the answers before them. The cost can exceed these"
+            " figures, but not the budget.",
+            highlight=False,
+            soft_wrap=True,
+        )
     if book.analysts.screen:
         console.print(
             f"Questions that depend on missing answers of the screen, {book.analysts.screen}, are not included.",

@@ -9,7 +9,7 @@ import msgspec
 from quorum.replay.explain.evidence import Answer, Evidence, Signal
 from quorum.replay.explain.why import Call, Cited, Why
 from quorum.replay.formats import moment
-from quorum.replay.timeline.describe import describe_route
+from quorum.replay.timeline.describe import describe, describe_neighbour, describe_route
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.verdicts import ModelCallEnded, TextPart, VerdictGiven
 from quorum.streams.monitoring.logs import printable
@@ -50,6 +50,8 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
         event = getattr(evidence, name)
         if event is not None:
             yield from _block(f"{name} {event.id}", _fields(event))
+    if evidence.recalled:
+        yield from _block(describe(evidence.recalled), list(map(describe_neighbour, evidence.recalled.neighbours)))
     if evidence.approval and evidence.approval.routes:
         yield from _block("venues compared", list(map(describe_route, evidence.approval.routes)))
     for event in evidence.venue:

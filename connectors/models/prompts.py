@@ -15,7 +15,7 @@ from hashlib import sha256
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.prompts import SLOT, TEXTS, parts_of, slot_of
 
@@ -78,7 +78,22 @@ def render(request: VerdictRequested) -> Rendered:
             return escaped(request.instrument)
         return "unknown" if price is None else _FORMATS[slot.format](getattr(price, slot.name), now)
 
-    return Rendered(f"{instruction}\n\n{RULES}", SLOT.sub(fill, question or QUESTION))
+    return Rendered(f"{instruction}\n\n{RULES}", SLOT.sub(fill, question or QUESTION) + _similar(price, now))
+
+
+def _similar(price: PricePart | None, now: int) -> str:
+    """Return the paragraphs on similar trades that follow any question; empty if there are none."""
+    text = ""
+    for side, trades in (("long", price.similar_longs), ("short", price.similar_shorts)) if price else ():
+        if trades:
+            text += f"\n\nOur past {side} trades in similar situations, after costs, most similar first:"
+        for each in trades:
+            days = max(now - each.closed_at, 0) / NS_PER_DAY
+            text += (
+                f"\n- {escaped(each.instrument)}: {each.return_pct:+z.2f} %, similarity {each.similarity:.2f},"
+                f" closed {days:.1f} days ago"
+            )
+    return text
 
 
 def sent_sha256(rendered: Rendered) -> str:

@@ -97,12 +97,14 @@ def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
 
 def _spans(run: RunDir) -> Iterator[_Span]:
     """Yield the spans of the journal, one per release of the software."""
-    changes = sorted(run.events("books", SoftwareChanged), key=lambda change: change.seq)
+    events = sorted(run.events("books", SoftwareChanged), key=lambda change: change.seq)
+    changes = [change for change in events if not change.part]
     if not changes or changes[0].seq:
         yield _Span(1, changes[0].seq if changes else None, None, b"")
     for change, following in pairwise([*changes, None]):
         if change is not None:
-            began = _unpacked(change.state) if change.state else b""
+            parts = {each.part: each.state for each in events if each.id.startswith(f"{change.id}/")}
+            began = _unpacked(change.state + b"".join(parts[part] for part in sorted(parts))) if change.state else b""
             software = Software(change.version, change.code_sha256)
             yield _Span(change.seq + 1, following.seq if following else None, software, began)
 

@@ -199,8 +199,8 @@ def load_recorded_answers(run: Place, book: Book, recorded: RecordedVerdicts) ->
     """Read the recorded questions of a run for a replay of `book`; `recorded` are the run's verdicts.
 
     Return None, so that every question is asked, if the run has no questions, if its book differs in instruments,
-    analysts or consensus, or if votes depend on outcomes or a screen. Unreadable lines are skipped, and their questions
-    asked.
+    analysts or consensus, or if votes depend on outcomes, trades or a screen. Unreadable lines are skipped, and their
+    questions asked.
     """
     if isinstance(run, str):  # a bucket contains an archive, which has no questions
         return None
@@ -225,6 +225,8 @@ def _alike(run: Path, book: Book) -> bool:
         return False
     ids, other_ids = ([instrument.id for instrument in one.instruments] for one in (book, other))
     asks = (other.analysts, other.consensus) == (book.analysts, book.consensus)
+    if book.questions_depend_on_trades or other.questions_depend_on_trades:  # a scan compares only market numbers
+        return False
     return asks and ids == other_ids and book.analysts.deadline_s <= book.analysts.every_min * 60
 
 

@@ -80,6 +80,7 @@ class Recording:
         self._budget = CappedBudget(book.budget, self.alerts.append)
         self._worst: dict[str, Decimal] = {}
         self._costs_lock = threading.Lock()
+        self._queues: dict[str, _Queue] = {}
         self._cassette = CassetteWriter(root, run)
         try:
             self.asked = Asked(RecordedVerdicts())
@@ -187,10 +188,12 @@ class Recording:
         with self._costs_lock:
             return sum(self.asked.cost_usd.values(), NOTHING)
 
-    def rate_limits(self, model: str) -> tuple[int, int | None]:
-        """Return how many calls to a model may be made at the same time, and per minute."""
+    def queued(self, model: str, requests: Iterable[VerdictRequested]) -> _Queue:
+        """Return a model's queue with these questions. Its pace and its count of failures outlast a round."""
         settings = self._book.models[model]
-        return settings.concurrent_calls, settings.max_calls_per_min
+        queue = self._queues.setdefault(model, _Queue(settings.concurrent_calls, settings.max_calls_per_min))
+        queue.left = deque(requests)
+        return queue
 
     def _record_call(self, event: Call) -> None:
         """Record the event of a model call, and update the costs."""
@@ -208,10 +211,10 @@ class Recording:
 class _Queue:
     """Questions to one model, in order of time."""
 
-    def __init__(self, requests: Iterable[VerdictRequested], rate_limits: tuple[int, int | None]) -> None:
-        self._left = deque(requests)
+    def __init__(self, max_concurrent: int, per_min: int | None) -> None:
+        self.left: deque[VerdictRequested] = deque()
         self._lock = threading.Lock()
-        self.max_concurrent, per_min = rate_limits
+        self.max_concurrent = max_concurrent
         self._interval_s = 0.0 if per_min is None else SECONDS_PER_MIN / per_min
         self._next_at = 0.0
         self.unavailable = 0
@@ -219,14 +222,14 @@ class _Queue:
         self.is_refused = False
 
     def __len__(self) -> int:
-        return len(self._left)
+        return len(self.left)
 
     def get(self, stopping: threading.Event) -> VerdictRequested | None:
         """Return the next question when the rate limit allows it, or None if none is left or the budget is exceeded."""
         with self._lock:
-            if not self._left or self.is_refused:
+            if not self.left or self.is_refused:
                 return None
-            request = self._left.popleft()
+            request = self.left.popleft()
             now = time.monotonic()
             at = self._next_at = max(now, self._next_at)
             self._next_at += self._interval_s
@@ -238,7 +241,7 @@ class _Queue:
     def put_back(self, request: VerdictRequested) -> None:
         """Put back a question that was not asked."""
         with self._lock:
-            self._left.appendleft(request)
+            self.left.appendleft(request)
 
 
 class _Round:
@@ -247,7 +250,7 @@ class _Round:
     def __init__(self, recording: Recording, requests: Sequence[VerdictRequested], stopping: threading.Event) -> None:
         self._recording, self._stopping = recording, stopping
         self._queues = {
-            model: _Queue((one for one in requests if one.model == model), recording.rate_limits(model))
+            model: recording.queued(model, (one for one in requests if one.model == model))
             for model in sorted({one.model for one in requests})
         }
         self._total = len(requests)

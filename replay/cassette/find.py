@@ -2,6 +2,7 @@
 
 A question contains nothing of the portfolio and, unless one model decides whether others are asked, nothing of any
 answer. So passes over the archive find all questions, and models are asked in parallel instead of one by one.
+If `Book.questions_depend_on_trades`, each answer may change the next question, so one pass asks them as they come.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ BYTES_A_TOKEN = 4
 """Rough average for English prose and JSON."""
 LIKELY_REPLY_TOKENS = 250
 """Estimated length of an answer if none of the model's answers is recorded."""
+Ask = Callable[[VerdictRequested], bool]
+"""Asks a model and keeps its answer or failure. Returns False if the recording was interrupted."""
 
 
 class Span(NamedTuple):
@@ -54,9 +57,9 @@ class Span(NamedTuple):
 class Collector:
     """Answers requests from the record, and collects the questions that have yet to be asked, each once."""
 
-    def __init__(self, gateway: ReplayGateway, screen: str) -> None:
-        """`screen` names the model that decides whether others are asked; empty if all are asked."""
-        self._gateway, self._screen = gateway, screen
+    def __init__(self, gateway: ReplayGateway, screen: str, ask: Ask | None) -> None:
+        """`screen` names the model that decides whether others are asked, if any. `ask` gets an answer at once."""
+        self._gateway, self._screen, self._ask = gateway, screen, ask
         self.missing: dict[Key, VerdictRequested] = {}
 
     def answer(self, request: VerdictRequested) -> Verdict:
@@ -67,6 +70,8 @@ class Collector:
         try:
             return self._gateway.answer(request)
         except NotRecordedError:
+            if self._ask and self._ask(request):
+                return self._gateway.answer(request)
             self.missing.setdefault(self._gateway.key(request), request)
             if request.model == self._screen:
                 return answered(request, computed(abstention("It is still to be asked.")), 0)
@@ -80,11 +85,12 @@ def missing(
     asked: Asked,
     on_progress: Callable[[Progress], None],
     stopping: threading.Event,
+    ask: Ask | None = None,
 ) -> list[VerdictRequested]:
     """Return the questions to outside models that have no answer and were not tried, in order of time."""
     wants = replace(book, on_unrecorded="ask")
     source = open_archive(span.archive, wants, span.start_ns, span.end_ns)
-    collector = Collector(ReplayGateway(wants, recorded, offline_voters(wants), asked), book.analysts.screen)
+    collector = Collector(ReplayGateway(wants, recorded, offline_voters(wants), asked), book.analysts.screen, ask)
     engine = Engine(Desk(wants, REPLAY), SimulatedExchange(wants), collector, NoLog(), predictor=predictor_of(wants))
     for _ in engine.run(source.frames(), archived_inputs(source)):
         on_progress(Progress(*source.span, engine.now, engine.seq))
@@ -133,7 +139,10 @@ def record_span(
 ) -> Asked:
     """Ask and record as `record` does, for a time span of an archive."""
     with Recording(book, cassette, recorded_run(book, *span), make) as recording:
-        while requests := missing(book, span, recorded, recording.asked, on_progress, stopping):
+        ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
+        while (
+            requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask)
+        ) or stopping.is_set():
             if not stopping.is_set():
                 recording.ask(requests, on_asked, stopping)
             if stopping.is_set():
@@ -144,6 +153,19 @@ def record_span(
         if not recording.asked.failed:
             recording.complete()
         return recording.asked
+
+
+def _one_by_one(recording: Recording, on_asked: Callable[[Reached], None], stopping: threading.Event) -> Ask:
+    def show(_: Reached) -> None:
+        done = len(recording.asked.requests) + len(recording.asked.failed)
+        on_asked(Reached(done, done, recording.paid(), NOTHING))  # what is to come is unknown
+
+    def ask(request: VerdictRequested) -> bool:
+        if not stopping.is_set():
+            recording.ask([request], show, stopping)
+        return not stopping.is_set()
+
+    return ask
 
 
 class Estimate(msgspec.Struct, frozen=True, kw_only=True):

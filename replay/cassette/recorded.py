@@ -54,7 +54,7 @@ class RecordedVerdicts:
     def __init__(self, verdicts: Iterable[tuple[str, Verdict]] = ()) -> None:
         """Add pairs of position and verdict. Raises ArchiveError if two contradict each other."""
         self._by_key: dict[Key, list[Verdict]] = {}
-        self._by_request: dict[Key, Verdict] = {}
+        self._by_request: dict[tuple[str, str, str, str], Verdict] = {}
         for place, verdict in verdicts:
             self.add(place, verdict)
 
@@ -87,11 +87,11 @@ class RecordedVerdicts:
         `parameters` is the digest of the model's current parameters, or empty for an offline voter. A failure without
         such a digest occurred before the model was called, and answers only its own request.
         """
-        exact = self._by_request.get((request.model, parameters, request.id))
+        exact = self._by_request.get((request.model, parameters, request.id, request.prompt_sha256))
         if exact is None and parameters:
-            exact = self._by_request.get((request.model, "", request.id))
+            exact = self._by_request.get((request.model, "", request.id, request.prompt_sha256))
             exact = exact if isinstance(exact, VerdictFailed) else None
-        if exact is not None and exact.prompt_sha256 == request.prompt_sha256:
+        if exact is not None:
             return exact
         answers = self._by_key.get((request.model, parameters, request.prompt_sha256))
         if not answers:
@@ -127,8 +127,8 @@ class RecordedVerdicts:
                 f"{place}: verdict {verdict.id} has no prompt_sha256, so it cannot be matched to a question"
             )
         model, parameters = verdict.model, verdict.parameters_sha256
-        if verdict.cause:
-            earlier = self._by_request.setdefault((model, parameters, verdict.cause), verdict)
+        if verdict.cause:  # under other settings, the same request may have had another prompt
+            earlier = self._by_request.setdefault((model, parameters, verdict.cause, verdict.prompt_sha256), verdict)
             if earlier is not verdict:
                 if _content(earlier) == _content(verdict):
                     return

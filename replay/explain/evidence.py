@@ -17,6 +17,7 @@ from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, forced_by
+from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
 
 Answer = VerdictGiven | VerdictFailed
@@ -33,6 +34,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """Answers of the venue, in order."""
     approval: TradeApproved | None = None
     proposal: TradeProposed | None = None
+    recalled: TradesRecalled | None = None
     consensus: Signal | None = None
     verdicts: tuple[Answer, ...] = ()
     """Verdicts in the order of the votes. A model that did not answer in time has none."""
@@ -67,12 +69,19 @@ def gather(run: RunDir, reasons: Reasons, order_ids: Iterable[str]) -> dict[str,
     causes = {answer.cause for group in answers.values() for answer in group}
     requests = run.pick("verdict-requests", causes, VerdictRequested)
     venue = _venue_events(run, orders)
+    entries = {
+        proposal.id: approval.id
+        for approval, proposal, _ in chains.values()
+        if approval and proposal and not approval.reduce_only
+    }
+    recalled = {entries[e.cause]: e for e in run.events("risk-decisions", TradesRecalled) if e.cause in entries}
     return {
         id: Evidence(
             order=order,
             venue=tuple(venue.get(id, ())),
             approval=chains[id][0],
             proposal=chains[id][1],
+            recalled=recalled.get(order.approval),
             consensus=chains[id][2],
             verdicts=answers[id],
             requests=tuple(requests[a.cause] for a in answers[id] if a.cause in requests),

@@ -172,6 +172,7 @@ def _calls(place: Finder, verdict: Answer, prompt: Rendered | None) -> tuple[Cal
 
 def _starts(place: Finder, verdict: Answer) -> Iterator[ModelCallStarted]:
     started = [e for e in place.find([mark_of(verdict.cause)], None, ModelCallStarted) if e.cause == verdict.cause]
+    started = [e for e in started if verdict.prompt_sha256 in ("", e.prompt_sha256)]  # other runs share request ids
     if started or not (verdict.parameters_sha256 and verdict.prompt_sha256):
         yield from started
         return

@@ -11,7 +11,7 @@ from quorum.replay.log import DERIVED_TOPICS
 from quorum.replay.timeline.describe import describe
 from quorum.replay.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import Event
-from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, verdicts
+from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
 from quorum.schemas.topics import TOPIC_OF
 
 MAX_STEPS = 300
@@ -126,6 +126,10 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
         yield timeline.get(event.cause, ("verdict-requests",)) or event.cause
     elif isinstance(event, verdicts.VerdictRequested):
         yield from _cited(timeline, event)
+    elif isinstance(event, decisions.TradeApproved | decisions.TradeRejected):
+        yield from (
+            e for e in timeline.between(event.seq, event.seq, trades.TradesRecalled) if e.cause == event.proposal
+        )
     if TOPIC_OF[type(event)] in DERIVED_TOPICS and (answered := timeline.at(event.seq, event.cause)):
         yield answered  # the clock is no cause worth showing, and is not found
 

@@ -126,6 +126,19 @@ def _position(e: accounting.PositionChanged) -> str:
     return f"{e.instrument} is {held if e.quantity else 'flat'}{realised}"
 
 
+def _recalled(e: trades.TradesRecalled) -> str:
+    found = f"Similar trades: {', '.join(f'#{each.number}' for each in e.neighbours) or 'none'}"
+    won = sum(each.return_pct > 0 for each in e.neighbours)
+    judged = "too few to judge by" if e.win_rate is None else f"{won} won, weighted win rate {e.win_rate:g}"
+    return f"{found}; {judged}"
+
+
+def describe_neighbour(e: trades.Neighbour) -> str:
+    """Return how a similar trade ended, and how much it counts."""
+    ended = f"#{e.number} {e.instrument} closed {moment(e.closed_at)} UTC with {percent(e.return_pct)}"
+    return f"{ended}, similarity {e.similarity:.2f}, weight {e.weight:.2f}"
+
+
 def _wanted(e: decisions.PositionWanted) -> str:
     side = "long" if e.position > 0 else "short" if e.position else "flat"
     return _with(f"The rule wants {e.instrument} {side}", e.reason)
@@ -173,8 +186,9 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     placements.DifferenceFound: lambda e: f"Book and venue differ on {e.key}: {e.text}",
     execution.PositionAdjusted: lambda e: f"The position in {e.key} changed by {e.quantity:+f} ({e.reason})",
     accounting.PositionChanged: _position,
+    trades.TradesRecalled: _recalled,
     trades.TradeClosed: lambda e: (
-        f"Trade {e.number}, {e.side} {e.instrument}, ended with {signed(e.pnl)} after costs ({percent(e.return_pct)})"
+        f"Trade #{e.number}, {e.side} {e.instrument}, ended with {signed(e.pnl)} after costs ({percent(e.return_pct)})"
     ),
     accounting.EquityMarked: lambda e: f"Equity is {number(e.equity)}",
     accounting.OutcomeMeasured: lambda e: (

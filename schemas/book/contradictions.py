@@ -31,6 +31,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
     if book.risk.order_quantity is not None and book.risk.sizing != "fixed_fraction":
         yield "risk.sizing", "has no effect while risk.order_quantity fixes the size; remove one of them"
+    yield from _memory_contradictions(book)
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
     yield from _exit_contradictions(book)
@@ -76,6 +77,13 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "exits.follow_rule", f"the rule {strategy.rule} sets no stop and no size; name a strategy file"
     if exits.follow_rule and exits.add_every_atr:
         yield "exits.add_every_atr", "with follow_rule, the rule decides the size; remove one of the two"
+
+
+def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    if book.rag and book.rag.min_similar_trades > min(book.rag.max_similar_trades, book.rag.max_trades):
+        yield "rag.min_similar_trades", "is above max_similar_trades or max_trades, so no entry would be judged"
+    if book.questions_depend_on_trades and not book.asked:
+        yield "rag.show_to_models", "the book asks no models; name some in analysts.models, or turn this off"
 
 
 def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:

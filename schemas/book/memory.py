@@ -23,7 +23,7 @@ class RagSettings(Section, frozen=True, kw_only=True):
     """Age at which a trade has half the weight of a new one."""
     max_age_days: Days = 120.0
     """Older trades do not count. A rejected entry adds no evidence, so this is what ends a refusal."""
-    max_trades: Annotated[int, within(1, 500_000, always=True)] = 100_000
-    """Number of closed trades that the book keeps. The oldest go first."""
+    max_trades: Annotated[int, within(1, 150_000, always=True)] = 100_000
+    """Number of closed trades that the book keeps. The oldest go first. A snapshot must fit into one Kafka record."""
     show_to_models: bool = False
     """Put the similar trades into every question."""

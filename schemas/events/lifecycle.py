@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorum.schemas.base import Event
-from quorum.schemas.fields import Blob, Label, Name, Note, SettingsText
+from quorum.schemas.fields import Blob, Count, Label, Name, Note, SettingsText
 
 
 class BookChanged(Event, frozen=True, kw_only=True):
@@ -36,3 +36,5 @@ class SoftwareChanged(Event, frozen=True, kw_only=True):
     state: Blob = b""
     """Compressed snapshot that the previous software left after entry `seq`; empty when the book starts."""
     state_sha256: Label = ""
+    part: Count = 0
+    """A snapshot that is too large for one event is split over several, numbered from 0."""

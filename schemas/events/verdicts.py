@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from quorum.schemas.base import Event, Record
+from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.fields import (
     FEW,
     Amount,
@@ -61,6 +62,9 @@ class PricePart(Record, frozen=True, kw_only=True, tag_field="part", tag="price"
     """Number of vetted texts about this instrument within the window of the book's `text` section."""
     text_sentiment: Score = NEUTRAL
     """Mean lexicon score of those texts, -1 to 1."""
+    similar_longs: Annotated[tuple[Neighbour, ...], FEW] = ()
+    """With `rag.show_to_models`: the book's closed long trades that began in a situation like this one."""
+    similar_shorts: Annotated[tuple[Neighbour, ...], FEW] = ()
 
     def __post_init__(self) -> None:
         """Replace any zero with the default object: msgspec leaves defaults off the wire by identity."""

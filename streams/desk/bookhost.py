@@ -19,6 +19,7 @@ from quorum.schemas.errors import QuorumError, StoppedError
 from quorum.schemas.events.control import Command
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
+from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.schemas.topics import TOPIC_OF
 from quorum.strategies.runtime import UntrustedError, live
 from quorum.streams.desk.progress import processed
@@ -115,17 +116,25 @@ class BookHost:
         reason = f"{UntrustedError(code)}. If you no longer have it: `quorum books code {self.name} --out FOLDER`"
         return self.stop(StoppedError("trust", f"{code.sha256[:8]}/{seq}", seq, reason), now)
 
-    def switch_software(self) -> SoftwareChanged:
-        """Switch the book to the running software and return the event that records this for audits."""
+    def switch_software(self) -> list[SoftwareChanged]:
+        """Switch the book to the running software and return the events that record this for audits."""
         previous, self.software = self.software, this_software()
         state = zlib.compress(self.running.snapshot(), COMPRESSION)
-        return msgspec.structs.replace(
+        change = msgspec.structs.replace(
             self.software_event(self.now),
             previous_version=previous.version,
             previous_code_sha256=previous.code_sha256,
-            state=state,
             state_sha256=sha256(state).hexdigest(),
         )
+        return [
+            msgspec.structs.replace(
+                change,
+                id=f"{change.id}/{part}" if part else change.id,
+                part=part,
+                state=state[at : at + MAX_BLOB_BYTES],
+            )
+            for part, at in enumerate(range(0, len(state), MAX_BLOB_BYTES))
+        ]
 
     def software_event(self, at: int) -> SoftwareChanged:
         """Return the event that records which software decides after the last entry. `at` is the time in ns."""

@@ -32,6 +32,8 @@ from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.monitoring.metrics import DeskMeter
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
+SNAPSHOT_BYTES_A_ROUND = 200_000
+"""A larger state skips rounds. One with 100,000 closed trades would otherwise write over 10 GB a day."""
 log = getLogger("quorum.desk")
 
 
@@ -51,6 +53,8 @@ class DeskPartition:
         self._offset: int | None = None
         """Next offset to process; None before the first record."""
         self._snapshots = Snapshots(kafka)
+        self._skips: dict[str, int] = {}
+        """Number of rounds of snapshots that each book still skips."""
         self._next_snapshot = 0
         self._meter = DeskMeter(partition)
 
@@ -104,6 +108,7 @@ class DeskPartition:
 
     def close(self) -> None:
         """Save every book's state, so that the next worker resumes from here even if it runs another version."""
+        self._skips.clear()
         self._save()
         self._snapshots.finish()
 
@@ -219,12 +224,12 @@ class DeskPartition:
         current = this_software()
         if host.software == current or host.failure is not None or not host.seq:
             return
-        event = host.switch_software()
         log.warning(
             "another software version has taken over",
             extra={"book": host.name, "seq": host.seq, "version": current.version},
         )
-        self._publisher.send(event)
+        for event in host.switch_software():
+            self._publisher.send(event)
         self._snapshots.save(host.saved(), offset)
 
     def _forget_retired(self) -> None:
@@ -235,9 +240,13 @@ class DeskPartition:
 
     def _save(self) -> None:
         """Save every book's state with its journal position. A stopped book keeps its last snapshot."""
-        for host in self._hosts.values():
-            if host.failure is None and host.running.desk is not None:
-                self._snapshots.save(host.saved(), self._offset or 0)
+        for name, host in self._hosts.items():
+            if self._skips.get(name):
+                self._skips[name] -= 1
+            elif host.failure is None and host.running.desk is not None:
+                saved = host.saved()
+                self._snapshots.save(saved, self._offset or 0)
+                self._skips[name] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND
         self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
 
 

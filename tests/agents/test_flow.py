@@ -11,6 +11,7 @@ from quorum.agents import pipeline
 from quorum.agents.pipeline import Desk
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.book.memory import RagSettings
 from quorum.strategies.runtime import REPLAY
 from tests.strategies.rules import rule_book, rule_file
 
@@ -18,7 +19,7 @@ RULE = rule_file("return FLAT")
 FUTURE = Instrument(id="ES@x", kind="future", expiry="2030-03-15T13:30:00Z")
 EXITS = ExitSettings(follow_rule=True)
 BOOKS = (
-    replace(rule_book(RULE, models=3), instruments=(FUTURE,), exits=EXITS),
+    replace(rule_book(RULE, models=3), instruments=(FUTURE,), exits=EXITS, rag=RagSettings()),
     rule_book(replace(RULE, files=()), models=3),
 )
 """A book with a rule and a future, and one with a model."""

@@ -69,7 +69,7 @@ NUMBERS = {
         ModelCallEnded.latency_ms
         ConsensusReached.agree ConsensusReached.of RegimeAssessed.volatility PricePart.atr PricePart.volatility
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
-        JournalProcessed.bars_needed""",
+        JournalProcessed.bars_needed SoftwareChanged.part""",
     "not positive": "PricePart.drawdown",
     "0 to 1": """
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint

@@ -18,6 +18,7 @@ from quorum.schemas.events import (
     placements,
     predictions,
     texts,
+    trades,
     verdicts,
 )
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Topic
@@ -33,6 +34,7 @@ MODULES = (
     placements,
     predictions,
     texts,
+    trades,
     verdicts,
 )
 

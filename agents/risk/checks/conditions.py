@@ -117,6 +117,15 @@ def open_orders(entry: Entry) -> Reading:
     return Reading(count < most, most, count)
 
 
+def similar_trades(entry: Entry) -> Reading | None:
+    """Measure how often similar trades won. A trade that a person has requested or confirmed is not judged."""
+    terms, rag, recalled = entry.terms, entry.facts.book.rag, entry.facts.trades.state.recalled
+    if isinstance(terms, Sizing) or terms.request or entry.standing is TRIAL or not rag or not recalled:
+        return None
+    least, rate = rag.min_weighted_win_rate, recalled.win_rate
+    return None if rate is None else Reading(rate >= least, least, rate)
+
+
 def isolated_distance(entry: Entry) -> Reading | None:
     """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
     instrument, price = entry.instrument, entry.price

@@ -9,6 +9,7 @@ import msgspec
 from quorum.agents import features as f
 from quorum.agents.breakers import Breakers
 from quorum.agents.features import Features
+from quorum.agents.memory.trades import Trades
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.checks.calendar import Calendar
@@ -28,6 +29,7 @@ class Facts(msgspec.Struct):
     portfolio: Portfolio
     breakers: Breakers
     orders: Orders
+    trades: Trades
     limits: RiskSettings
     exact: dict[str, Decimal]
     """The limits that are numbers and are set, as decimals."""

@@ -1,0 +1,45 @@
+"""Recalls the closed trades that began in a situation like the present one, and weighs how often they won."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import fsum, sqrt
+
+from quorum.agents.memory.history import History
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.events.trades import Neighbour
+
+UNRELATED = 128
+"""Distance at which the similarity has fallen to 0. A long and a short are at least 254 apart."""
+
+
+def similar(closed: History, vector: bytes, now: int, rag: RagSettings) -> tuple[Neighbour, ...]:
+    """Return the most similar trades that are not too old, nearest first.
+
+    Age discounts a trade by half / (half + age). That is 1/2 at the half-life, and exact on every machine.
+    """
+    since = now - int(rag.max_age_days * NS_PER_DAY)
+    reach, half = UNRELATED * (1.0 - rag.min_similarity), rag.half_life_days * NS_PER_DAY
+    neighbours = []
+    for trade, squared in closed.near(vector, since, rag.max_similar_trades, int(reach * reach)):
+        similarity = 1.0 - sqrt(squared) / UNRELATED
+        neighbours.append(
+            Neighbour(
+                number=trade.number,
+                instrument=trade.instrument,
+                closed_at=trade.closed_at,
+                return_pct=trade.return_pct,
+                similarity=similarity,
+                weight=similarity * (half / (half + max(0, now - trade.closed_at))),
+            )
+        )
+    return tuple(neighbours)
+
+
+def win_rate(neighbours: Sequence[Neighbour], rag: RagSettings) -> float | None:
+    """Return the winners' share of the weight to four places, or None if there are too few trades to judge by."""
+    if len(neighbours) < rag.min_similar_trades:
+        return None
+    won = fsum(each.weight for each in neighbours if each.return_pct > 0.0)
+    return round(won / fsum(each.weight for each in neighbours), 4)

@@ -1,0 +1,26 @@
+"""Fills a book's memory with trades that it did not make."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from quorum.agents.memory.history import FACTS, Stored
+from quorum.agents.memory.situation import DIMENSIONS, LIMIT
+from quorum.agents.pipeline import Desk
+from quorum.schemas.base import NS_PER_MIN
+
+
+def fill_memory(desk: Desk, count: int, now: int) -> None:
+    """Give a desk one random trade for each of the last `count` minutes. They compress worse than real ones."""
+    random, facts = np.random.default_rng(1), np.zeros(count, FACTS)
+    vectors = random.normal(0, 12, (count, DIMENSIONS)).astype(np.int8)
+    vectors[:, 0] = LIMIT
+    facts["closed_at"] = now - np.arange(count, 0, -1) * NS_PER_MIN + random.integers(0, NS_PER_MIN, count)
+    facts["opened_at"] = facts["closed_at"] - random.integers(0, NS_PER_MIN, count)
+    facts["return_pct"] = random.normal(0, 1, count)
+    facts["pnl"] = facts["return_pct"] * 100
+    name = desk.book.instruments[0].id
+    desk.trades.state.closed = Stored(
+        count=count, facts=facts, vectors=vectors, labels=[(name, "long", "calm", (), ())]
+    )
+    desk.restore(desk.snapshot())

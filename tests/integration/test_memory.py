@@ -1,0 +1,44 @@
+"""The largest memory on a real broker: it is saved, restored, and handed over to another release."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.replay.audit.live import _spans
+from quorum.replay.rundir import RunDir
+from quorum.replay.software import Software
+from quorum.schemas.book.memory import RagSettings
+from quorum.streams.desk import worker
+from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.desk.snapshots import Snapshots
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import BOOKS, SNAPSHOTS
+from tests.agents.memories import fill_memory
+from tests.integration.test_desk import HISTORY, PARTITION, process_all, publish
+
+
+def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "SNAPSHOT_EVERY_NS", 0)
+    rag, records = RagSettings(max_trades=150_000), publish(kafka, HISTORY, 1)
+    old = BookHost(HISTORY.book.name, replace(HISTORY.book, rag=rag))
+    old.feed(HISTORY.journal[: records[0]])
+    assert old.running.desk
+    fill_memory(old.running.desk, rag.max_trades, old.now)
+    old.software, handed_over, snapshots = Software("0.0", "old"), old.running.snapshot(), Snapshots(kafka)
+    snapshots.save(old.saved(), 1)
+    snapshots.finish()
+
+    desk = process_all(kafka, 1, rag=rag)
+    desk.close()
+    old.feed(HISTORY.journal)
+    assert desk.hosts[old.name].running.snapshot() == old.running.snapshot()
+    assert 4 <= sum(1 for _ in read_back(kafka, SNAPSHOTS, PARTITION, 0)) < len(records) / 5
+
+    (tmp_path / "log").mkdir()
+    lines = [(message.value() or b"") + b"\n" for message in read_back(kafka, BOOKS, PARTITION, 0)]
+    (tmp_path / "log" / "books.jsonl").write_bytes(b"".join(lines))
+    assert [span.began for span in _spans(RunDir(tmp_path))] == [b"", handed_over]

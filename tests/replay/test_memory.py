@@ -1,0 +1,96 @@
+"""The memory in replays: no look-ahead, and recorded answers to questions that show trades."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from benchmarks.stubmodel import StubModel, stub_model
+from quorum.cli.replay.why_text import order_lines
+from quorum.connectors.models.prompts import render
+from quorum.replay.audit.run import audit
+from quorum.replay.cassette import ask
+from quorum.replay.cassette.apply import load_recorded_answers
+from quorum.replay.cassette.gateway import failed
+from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.explain.evidence import explain
+from quorum.replay.rundir import RunDir
+from quorum.replay.sweep import Setting, Sources, ask_models, sweep
+from quorum.schemas.book.book import AnalystSettings, StrategySettings
+from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.trades import TradeClosed, TradesRecalled
+from quorum.schemas.events.verdicts import VerdictRequested
+from tests.replay.cassettes import bars, book, record, replay
+
+RULE = StrategySettings(mode="advisory")
+SHOWN = RagSettings(show_to_models=True, min_weighted_win_rate=0, min_similarity=0.1)
+
+
+@pytest.fixture
+def stub(tmp_path: Path) -> Iterator[StubModel]:
+    bars(tmp_path / "archive", 240)
+    with stub_model() as served:
+        yield served
+
+
+def test_cutting_off_the_future_changes_nothing_that_was_recalled(tmp_path: Path) -> None:
+    bars(tmp_path / "archive", 900)
+    rules = book(
+        None, analysts=AnalystSettings(), strategy=RULE, rag=RagSettings(min_weighted_win_rate=0.1, max_age_days=0.2)
+    )
+    replay(rules, tmp_path, "whole", cassette=None)
+    run = RunDir(tmp_path / "whole")
+    whole = list(run.events("risk-decisions", TradesRecalled))
+    closed = {trade.number: trade for trade in run.events("portfolio", TradeClosed)}
+    judged = [each for each in whole if each.win_rate is not None]
+    assert len(judged) > 20
+    assert all(closed[near.number].seq < each.seq for each in whole for near in each.neighbours)
+    for last in judged[::8]:
+        replay(rules, tmp_path, "cut", cassette=None, end_ns=last.observed_at + 1)
+        assert list(RunDir(tmp_path / "cut").events("risk-decisions", TradesRecalled)) == whole[: whole.index(last) + 1]
+    audit(tmp_path / "whole")
+    *_, entry = (order for order in run.events("orders", OrderRequested) if order.role == "entry")
+    assert any("similarity" in line for line in order_lines(explain(tmp_path / "whole", entry.id)))
+
+
+def test_each_question_is_paid_for_once_even_after_an_interrupt(stub: StubModel, tmp_path: Path) -> None:
+    rules, stopping = book(stub, strategy=RULE, rag=SHOWN), threading.Event()
+    with pytest.raises(ask.InterruptedRecordingError):
+        record(rules, tmp_path, stopping, lambda _: stopping.set() if stub.calls == 9 else None)
+    assert stub.calls == 9
+    assert replay(rules, tmp_path, "first").log_sha256 == replay(rules, tmp_path, "second").log_sha256
+    asked = [e for e in RunDir(tmp_path / "first").events("verdict-requests", VerdictRequested) if e.model != "trend"]
+    assert stub.calls == len(asked)
+    assert "similar situations" not in render(asked[0]).user
+    assert any("similar situations" in render(each).user for each in asked)
+    audit(tmp_path / "first")
+
+
+def test_answers_are_applied_in_bulk_only_if_neither_book_shows_trades(stub: StubModel, tmp_path: Path) -> None:
+    books = {"shown": book(stub, rag=SHOWN), "plain": book(stub, rag=RagSettings())}
+    for name, rules in books.items():
+        replay(rules, tmp_path, name)
+        for other, again in books.items():
+            answers = load_recorded_answers(tmp_path / name, again, RecordedVerdicts.load(tmp_path / name))
+            assert (answers is not None) == (name == other == "plain")
+
+
+def test_a_sweep_records_the_questions_of_each_setting(stub: StubModel, tmp_path: Path) -> None:
+    data = msgspec.to_builtins(book(stub, strategy=RULE, rag=SHOWN))
+    settings: list[Setting] = [{"venue.taker_bps": 1.0}, {"venue.taker_bps": 20.0}]
+    sources = Sources(archive=tmp_path / "archive", cassette=tmp_path / "cassette")
+    ask_models(data, settings, sources, lambda _: None, lambda _: None, threading.Event())
+    assert [outcome.failure for outcome in sweep(data, settings, sources, 1)] == ["", ""]
+
+
+def test_a_recording_gives_up_on_an_unreachable_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bars(tmp_path / "archive", 600)
+    monkeypatch.setattr(ask.Recording, "ask_model", lambda _, request: failed(request, "unavailable", 0))
+    with pytest.raises(QuorumError, match="20 questions in a row"):
+        record(book(None, rag=SHOWN), tmp_path)

@@ -135,7 +135,7 @@ class Trades(Agent[TradesState]):
 
     def on_trade_proposed(self, event: TradeProposed) -> Iterable[Event]:
         """Keep the situation of an entry, which may have to wait for a person, and recall similar trades."""
-        if event.target == "flat":
+        if event.target == "flat" or event.adds:
             return ()
         proposed, key = self.state.proposed, event.instrument
         situation = proposed[event.id] = self.situation(event)

@@ -7,6 +7,7 @@ from decimal import Decimal
 from quorum.agents.risk.checks.entry import TRIAL, Entry, Reading
 from quorum.agents.rules.margin import Holding, cushion, price_after
 from quorum.agents.rules.money import ZERO, divide, figure, multiply, subtract
+from quorum.agents.rules.sizing import Sizing
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 FAILED = Reading(passed=False)
@@ -118,9 +119,9 @@ def open_orders(entry: Entry) -> Reading:
 
 
 def similar_trades(entry: Entry) -> Reading | None:
-    """Measure how often similar trades won. A trade that a person has requested or confirmed is not judged."""
+    """Measure how often similar trades won. Adds, and trades that a person requests or confirms, are not judged."""
     terms, rag, recalled = entry.terms, entry.facts.book.rag, entry.facts.trades.state.recalled
-    if isinstance(terms, Sizing) or terms.request or entry.standing is TRIAL or not rag or not recalled:
+    if isinstance(terms, Sizing) or terms.request or terms.adds or entry.standing is TRIAL or not rag or not recalled:
         return None
     least, rate = rag.min_weighted_win_rate, recalled.win_rate
     return None if rate is None else Reading(rate >= least, least, rate)

@@ -105,6 +105,15 @@ def test_a_manual_trade_is_not_held_back() -> None:
     assert all_of(TradeApproved, scene.send(proposal(3, "long", 100.0, request="by-hand")))
 
 
+def test_an_add_belongs_to_the_trade_that_it_enlarges() -> None:
+    scene = after([])
+    set_position(scene, "long", 2)
+    assert set_position(scene, "long", 3, adds=True) == 20
+    set_position(scene, "flat", 4, WIN)
+    trade = only(TradeClosed, scene.emitted)
+    assert (trade.pnl, trade.return_pct, trade.proposal) == (20, 1.0, only(TradesRecalled, scene.emitted).cause)
+
+
 def test_a_trade_counts_once_its_last_part_has_filled_with_fees_and_funding() -> None:
     scene = after([])
     entry = orders_in(scene.send(proposal(2, "long", 100.0)))["entry"]

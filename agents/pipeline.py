@@ -9,6 +9,7 @@
     bars and ticks ─▶ exits ─ TradeProposed ─▶ risk                (and moves stops, if the book sets `exits`)
     TradeRequested ─▶ manual ─ TradeProposed ─▶ risk               (if the book accepts manual trades)
     ClockTicked ─▶ expiry                                          (has the strategy close or roll a future)
+    ReviewRequested ─▶ lessons ─ LessonProposed                    (or on the clock; risk reads those in force)
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
     PositionChanged ─▶ trades ─ TradeClosed                        (if the book learns from its trades)
     TradeProposed ─▶ trades ─ TradesRecalled                       (similar trades, by which risk judges an entry)
@@ -35,6 +36,7 @@ from quorum.agents.exits.orders import ManagedOrders
 from quorum.agents.factcheck import Factcheck
 from quorum.agents.features import RETURN, Features
 from quorum.agents.frame import Frame
+from quorum.agents.lessons.agent import Lessons
 from quorum.agents.memory.trades import Trades
 from quorum.agents.outcomes import Outcomes
 from quorum.agents.own_risk.agent import OwnRisk
@@ -81,12 +83,13 @@ class Desk(BulkDesk):
         self.analysts = Analysts(book, self.features, lambda *entry: self.trades.similar_now(*entry))  # noqa: PLW0108
         self.trades: Trades = Trades(book, self.features, self.strategy, self.orders, self.portfolio, self.analysts)
         """Stays empty unless `book.keeps_trades`."""
+        self.lessons = Lessons(book, self.trades)
         self.authority = Authority(book)
         checks = book.risk.code
         own_risk = OwnRisk(book, checks, runtime, self.portfolio, self.orders, self.breakers) if checks else None
         size = Size(book, self.features, self.trades)
         sizer: Sizer = Sizer(
-            book, self.features, self.portfolio, self.breakers, self.orders, self.trades, own_risk, size
+            book, self.features, self.portfolio, self.breakers, self.orders, self.trades, self.lessons, own_risk, size
         )
         router = Router(book, self.features, sizer, self.strategy, self.orders)
         risk = Risk(book, sizer, self.orders, router)
@@ -105,6 +108,7 @@ class Desk(BulkDesk):
             self.strategy,
             *([Hours(book, self.strategy)] if book.risk.hours else []),
             *([self.trades] if book.keeps_trades else []),
+            self.lessons,
             *([own_risk] if own_risk else []),  # before risk: its breakers may deny the entry that is being sized
             risk,
             self.orders,

@@ -14,6 +14,7 @@ import typer
 from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
+from quorum.cli.lessons import commands as lessons
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
 from quorum.cli.output import guard_output
@@ -63,6 +64,7 @@ running.register(app)
 control.register(app)
 acl.register(app)
 review.register(app)
+lessons.register(app)
 letters.register(app)
 conformance.register(app)
 lake.register(app)

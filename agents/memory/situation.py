@@ -14,6 +14,7 @@ import numpy as np
 from quorum.agents import features as f
 from quorum.agents.frame import Floats
 from quorum.agents.text.meaning import embed
+from quorum.schemas.events.trades import Pattern
 
 MEANING = 12
 """Number of principal components of the texts' meaning."""
@@ -50,7 +51,7 @@ def patterns_of(side: int, row: Floats) -> tuple[str, ...]:
     """Return the labels that apply to an entry on this side."""
     r = row.tolist()
     jump = side * _ratio(r[f.RETURN], sqrt(r[f.VARIANCE]))
-    applies = {
+    applies: dict[Pattern, bool] = {
         "overbought": _strength(row) >= _RSI_70,
         "oversold": _strength(row) <= -_RSI_70,
         "against_trend": side * (r[f.EMA_FAST] - r[f.EMA_SLOW]) < 0,

@@ -7,6 +7,7 @@ from decimal import Decimal
 from quorum.agents import features as f
 from quorum.agents.breakers import Breakers
 from quorum.agents.features import Features
+from quorum.agents.lessons.agent import Lessons
 from quorum.agents.memory.trades import Trades
 from quorum.agents.orders import Orders
 from quorum.agents.own_risk.agent import OwnRisk
@@ -42,13 +43,14 @@ class Sizer:
         breakers: Breakers,
         orders: Orders,
         trades: Trades,
+        lessons: Lessons,
         own: OwnRisk | None,
         size: Size,
     ) -> None:
         """Keep the other agents, whose state is read but never changed."""
         self.book, self._features, self._portfolio, self._breakers = book, features, portfolio, breakers
         self._orders, self._trades, self._own = orders, trades, own
-        self._size = size
+        self._size, self._lessons = size, lessons
         self.use(book.risk)
 
     def use(self, limits: RiskSettings) -> None:
@@ -56,9 +58,8 @@ class Sizer:
         self.limits = limits
         numbers = {name: getattr(limits, name) for name in NUMERIC_LIMITS}
         self.exact = {name: exact(number) for name, number in numbers.items() if number is not None}
-        self.facts = Facts(
-            self.book, self._features, self._portfolio, self._breakers, self._orders, self._trades, limits, self.exact
-        )
+        agents = self._features, self._portfolio, self._breakers, self._orders, self._trades, self._lessons
+        self.facts = Facts(self.book, *agents, limits, self.exact)
         self.checks = Checks(self.facts)
 
     def price(self, index: int, proposed: float | None = None) -> Decimal:

@@ -11,8 +11,8 @@ import numpy as np
 
 from quorum.agents.consensus import ACTIONS
 from quorum.api.predictions.columns import TIMEFRAMES, Columns, Table, Timeframe, between, where
-from quorum.api.predictions.intervals import effective_size, wilson
 from quorum.replay.measures.calibration import DIGITS, Calibration, calibration_of
+from quorum.replay.measures.intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.fields import LATEST_NS

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from operator import attrgetter
 from typing import Annotated
 
@@ -10,7 +11,9 @@ import msgspec
 import numpy as np
 from fastapi import APIRouter, Query
 
+from quorum.agents.lessons.status import LESSON_EVENTS, lessons_in
 from quorum.api.wire import Json, Served, returns
+from quorum.replay.report.lessons import evidence
 from quorum.replay.timeline.causes import Entry
 from quorum.replay.timeline.describe import describe
 from quorum.replay.timeline.timeline import Timeline
@@ -27,6 +30,13 @@ class Item(Entry, frozen=True, kw_only=True):
     book: str
     subject: Entry | None = None
     """The proposal that waits for confirmation, or the text that was flagged."""
+
+
+class LessonItem(Item, frozen=True, kw_only=True):
+    """A lesson that waits or is in force, if the loaded part of the log has its proposal."""
+
+    status: str
+    evidence: list[str]
 
 
 class Gap(msgspec.Struct, frozen=True):
@@ -63,6 +73,7 @@ class Inbox(msgspec.Struct, frozen=True, kw_only=True):
 
     trades: list[Item] = []
     texts: list[Item] = []
+    lessons: list[LessonItem] = []
     alerts: list[Item] = []
     coverage: list[Coverage] = []
     dead_letters: list[DeadLetter] = []
@@ -82,6 +93,7 @@ async def get_inbox(
             inbox.trades.append(_item(source.id, asked, timeline.get(asked.proposal)))
         for flagged in [each for each in state.flagged if each.expires_at >= now][:MAX_ITEMS]:
             inbox.texts.append(_item(source.id, flagged, timeline.at(flagged.seq, flagged.cause)))
+        inbox.lessons.extend(_lessons(source.id, timeline))
         if not timeline.is_sampled:
             inbox.coverage.extend(_coverage(source.id, timeline, each.id, now) for each in timeline.book.instruments)
         if source.kind == "run":
@@ -102,6 +114,14 @@ async def get_inbox(
 def _item(book: str, event: Event, subject: Event | None = None) -> Item:
     about = None if subject is None else Entry(event=subject, sentence=describe(subject))
     return Item(book=book, event=event, sentence=describe(event), subject=about)
+
+
+def _lessons(book: str, timeline: Timeline) -> Iterator[LessonItem]:
+    for lesson in lessons_in(timeline.up_to(timeline.last_seq, MAX_ITEMS, LESSON_EVENTS)):
+        if lesson.is_open:
+            event = lesson.proposal
+            lines = list(evidence(event.samples, event.p_value))
+            yield LessonItem(book=book, event=event, sentence=describe(event), status=lesson.status, evidence=lines)
 
 
 def _coverage(book: str, timeline: Timeline, instrument: str, now: int) -> Coverage:

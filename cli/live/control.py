@@ -242,8 +242,8 @@ def envelope(book: str, verb: str, operator: str) -> dict[str, Any]:
     return {"id": f"{who}/{verb}/{now}", "key": book, "occurred_at": now, "observed_at": now, "operator": who}
 
 
-def send(event: Command, wait_s: float) -> None:
-    """Send a command, wait for its effect, and report the result in one sentence.
+def send(event: Command, wait_s: float) -> int:
+    """Send a command, wait for its effect, report the result in one sentence, and return its journal entry.
 
     Raises QuorumError if the command was refused. Exits with `NOT_YET`, `NOT_TAKEN` or `NOT_CLOSED` if time ran out.
     """
@@ -257,6 +257,7 @@ def send(event: Command, wait_s: float) -> None:
     if done.status != "done":
         _unfinished({"sent": NOT_YET, "journaled": NOT_TAKEN, "closing": NOT_CLOSED}[done.status], sentence)
     sys.stdout.write(f"{sentence}\n")
+    return done.seq
 
 
 def _unfinished(code: int, message: str) -> NoReturn:

@@ -36,6 +36,8 @@ def of_trading(
     if not isinstance(book.strategy.rule, str):
         yield from _of_own_rule(book, watch, start, end)
     yield from _of_execution(book)
+    if book.lessons.avoid:
+        yield "If lessons.avoid was learned from trades of this period, the result is too good; judge it on later data."
     if book.accounts:
         yield "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them."
 

@@ -45,6 +45,7 @@ from quorum.schemas.events.decisions import (
     TradeRejected,
     Vote,
 )
+from quorum.schemas.events.lessons import LessonApproved, LessonDismissed
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
@@ -69,6 +70,8 @@ COMMANDS = (
     TextRejected,
     KillSwitchPulled,
     RulesChanged,
+    LessonApproved,
+    LessonDismissed,
 )
 Command = (
     BookPaused
@@ -81,6 +84,8 @@ Command = (
     | TextRejected
     | KillSwitchPulled
     | RulesChanged
+    | LessonApproved
+    | LessonDismissed
 )
 SignalEvent = NewsVetted | NewsDiscarded | NewsFlagged | ConsensusReached | ConsensusFailed | QuestionScreened
 Ruling = TradeApproved | TradeRejected | BreakerTripped | BreakerReset | ConfirmationRequested

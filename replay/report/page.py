@@ -31,6 +31,7 @@ from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.replay.measures.trades import RoundTrip
 from quorum.replay.measures.untraded import why_silent
 from quorum.replay.report.figures import Listed, figure, numbered_trades, reliability_figure
+from quorum.replay.report.lessons import lessons_section
 from quorum.replay.report.results import Results
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import TradeProposed
@@ -219,6 +220,7 @@ def _context(results: Results) -> dict[str, Any]:
         "breakers": results.rulings.breakers,
         "kept_out": results.signals.rejected_texts,
         "texts": texts,
+        "lessons": lessons_section(run, results.book),
         "alerts": read_alerts(run),
         "commands": read_commands(run),
         **_models(results),

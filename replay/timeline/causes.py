@@ -22,6 +22,7 @@ _REFERENCES = {
     "order": ("orders",),
     "approval": ("risk-decisions",),
     "confirmation": ("risk-decisions",),
+    "lesson": ("risk-decisions",),
     "proposal": ("proposals",),
     "consensus": ("signals",),
     "prediction": ("signals", "verdicts"),

@@ -9,11 +9,13 @@ from typing import Any
 from quorum.agents.consensus import takes_side
 from quorum.replay.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
+from quorum.schemas.book.lessons import name_of
 from quorum.schemas.events import (
     accounting,
     control,
     decisions,
     execution,
+    lessons,
     market,
     operations,
     placements,
@@ -174,6 +176,15 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.ConfirmationRequested: _confirmation,
     decisions.BreakerTripped: _breaker,
     decisions.BreakerReset: lambda e: f"The {_words(e.rule)} breaker was reset ({_words(e.reason)})",
+    lessons.TradesReviewed: lambda e: (
+        f"Reviewed {e.trades:,} closed trades, of which {e.losses:,} lost"
+        + (f"; the next search for lessons needs {e.missing:,} more" if e.missing else "")
+    ),
+    lessons.LossesSearched: lambda e: (
+        f"Of {e.tried:,} conditions and pairs, {e.tested} stood out, and {e.passed} passed the test on later trades"
+    ),
+    lessons.LessonProposed: lambda e: f"Proposal to refuse entries with {name_of(e.conditions)} (p = {e.p_value:.2g})",
+    lessons.LessonApplied: lambda e: f"Lesson {e.lesson} is in force, approved by {e.operator or 'lessons.trust'}",
     execution.OrderRequested: _order,
     execution.OrderFilled: _fill,
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",

@@ -21,6 +21,7 @@ from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.execution import ExecutionSettings, Fees
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
+from quorum.schemas.book.lessons import LessonSettings
 from quorum.schemas.book.memory import RagSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.settings import (
@@ -292,6 +293,7 @@ class Book(Section, frozen=True, kw_only=True):
     breakers: BreakerSettings = BreakerSettings()
     rag: RagSettings | None = None
     """The memory of similar trades. `rag: {}` turns it on with its defaults."""
+    lessons: LessonSettings = LessonSettings()
     execution: ExecutionSettings = ExecutionSettings()
     venue: VenueSettings = VenueSettings()
     models: dict[str, ModelSettings] = {}
@@ -312,7 +314,7 @@ class Book(Section, frozen=True, kw_only=True):
     @property
     def keeps_trades(self) -> bool:
         """Whether a decision depends on the book's closed trades."""
-        return self.risk.sizing == "kelly" or self.rag is not None
+        return self.risk.sizing == "kelly" or self.rag is not None or self.lessons.is_on
 
     @property
     def questions_depend_on_trades(self) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument, day_of, implied_by
+from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import key_bytes
@@ -36,6 +37,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _check_contradictions(book)
     yield from _exit_contradictions(book)
     yield from _routing_contradictions(book)
+    yield from _lesson_contradictions(book)
     yield from _foreign_quotes(book)
     yield from _account_contradictions(book)
     for i, instrument in enumerate(book.instruments):
@@ -84,6 +86,25 @@ def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "rag.min_similar_trades", "is above max_similar_trades or max_trades, so no entry would be judged"
     if book.questions_depend_on_trades and not book.asked:
         yield "rag.show_to_models", "the book asks no models; name some in analysts.models, or turn this off"
+
+
+def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    lessons, known = book.lessons, known_conditions(book.asked)
+    if lessons.trust and not lessons.learn:
+        yield "lessons.trust", "there is nothing to trust without `learn: true`"
+    kept = min(lessons.window_trades, book.rag.max_trades) if book.rag else lessons.window_trades
+    if lessons.learn and kept < lessons.fewest_trades:
+        yield "lessons.min_trades", f"needs lessons.window_trades and rag.max_trades of {lessons.fewest_trades} or more"
+    for i, conditions in enumerate(lessons.avoid):
+        field, kinds = f"lessons.avoid[{i}]", [each.partition("=")[0] for each in conditions]
+        if not conditions:
+            yield field, "would refuse every entry; name a condition, such as weekday=sun"
+        for kind, condition in zip(kinds, conditions, strict=True):
+            if condition not in known:
+                choices = ", ".join(each for each in known if each.startswith(f"{kind}=")) or "those in docs/lessons.md"
+                yield field, f"{condition!r} cannot hold in this book; use one of {choices}"
+            if kinds.count(kind) > 1 and kind not in ("pattern", "model"):
+                yield field, f"all its conditions must hold at once; give each `{kind}` a list of its own"
 
 
 def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:

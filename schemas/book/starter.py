@@ -170,6 +170,16 @@ rag:  # holds entries back if similar trades lost (docs/memory.md); off until yo
   # max_trades: 100000  # closed trades to keep
   # show_to_models: false  # put similar trades into every question
 
+lessons:  # rules against entries of a kind that has lost (docs/lessons.md)
+  learn: false  # true: review closed trades and propose lessons
+  every_hours: 24  # 24: at midnight UTC; null: only on `quorum nightly`
+  trust: false  # true: lessons need no approval
+  min_trades: 20  # matching trades needed to find a lesson, and again to test it
+  window_trades: 2000  # latest trades to learn from
+  max_p_value: 0.01  # of the test on later trades
+  ttl_days: 90  # a lesson expires this long after it was proposed
+  avoid: []  # your own, such as [[weekday=sun, side=short]]
+
 execution:  # how entries are sent (docs/execution-styles.md)
   style: market  # or limit, post_only, chase, twap; exits are always immediate
   steps: 5  # intervals that an entry may take; twap: its slices

@@ -9,6 +9,7 @@ from quorum.schemas.base import Event, Record
 from quorum.schemas.fields import FEW, Blob, Count, Name, PositiveInt, Regime, Share, Time
 
 Direction = Literal["long", "short"]
+Pattern = Literal["overbought", "oversold", "against_trend", "extended", "chasing_jump", "fading_jump"]
 
 
 class Situation(Record, frozen=True, kw_only=True):

@@ -92,7 +92,7 @@ def _answered(kafka: Kafka, event: Command, outcome: Outcome) -> Outcome:
     refused = _desk_refusal(kafka, event, outcome.seq)
     if refused or not isinstance(event, TradeRequested | TradeConfirmed):
         return msgspec.structs.replace(outcome, refused=refused)
-    return outcome.with_decisions(event, _emitted(kafka, TOPIC_OF[TradeRejected], event.key, outcome.seq))
+    return outcome.with_decisions(event, emitted_at(kafka, TOPIC_OF[TradeRejected], event.key, outcome.seq))
 
 
 def _desk_refusal(kafka: Kafka, event: Command, seq: int) -> str:
@@ -107,11 +107,11 @@ def _desk_refusal(kafka: Kafka, event: Command, seq: int) -> str:
 
 def _answers(kafka: Kafka, kind: type[E], event: Command, seq: int) -> Iterator[E]:
     """Yield the events of a type that a command has caused. `seq` is its journal entry."""
-    emitted = _emitted(kafka, TOPIC_OF[kind], event.key, seq)
+    emitted = emitted_at(kafka, TOPIC_OF[kind], event.key, seq)
     return (each for each in emitted if isinstance(each, kind) and each.cause == event.id)
 
 
-def _emitted(kafka: Kafka, topic: str, book: str, seq: int) -> Iterator[Event]:
+def emitted_at(kafka: Kafka, topic: str, book: str, seq: int) -> Iterator[Event]:
     """Yield the events on a topic that followed from a book's journal entry `seq`."""
     blocks = newest_first(kafka, topic, 0 if topic == ALERTS else partition_of(book))
     for block in islice(blocks, MAX_ANSWER_BLOCKS):

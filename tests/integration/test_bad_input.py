@@ -28,6 +28,7 @@ from quorum.schemas.events.control import (
     TradeWithdrawn,
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, ReviewRequested
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -80,6 +81,9 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (TradeWithdrawn, ORDER | {"request": "r"}),
     (TextAccepted, ORDER | {"text": "t"}),
     (TextRejected, ORDER | {"text": "t"}),
+    (ReviewRequested, ORDER),
+    (LessonApproved, ORDER | {"lesson": "l"}),
+    (LessonDismissed, ORDER | {"lesson": "l"}),
     (RulesChanged, ORDER | {"changes": {"no_such_limit": 1.0}}),
 )
 """One event of each input type. None matches a request or order of the book, which must tolerate that."""

@@ -14,6 +14,7 @@ from msgspec import inspect
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
+from quorum.schemas.events.lessons import LessonProposed, Sample
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
@@ -26,6 +27,7 @@ PARTS: dict[type[Record], tuple[type[Event], str, int]] = {
     Route: (TradeApproved, "routes", 0),
     Neighbour: (TradesRecalled, "neighbours", 0),
     PastBar: (HistoryGiven, "bars", 0),
+    Sample: (LessonProposed, "samples", 0),
     InstructionPart: (VerdictRequested, "prompt", 0),
     PricePart: (VerdictRequested, "prompt", 1),
     TextPart: (VerdictRequested, "prompt", 3),
@@ -63,6 +65,8 @@ NUMBERS = {
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms
         ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
+        TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
+        LossesSearched.tried LossesSearched.tested LossesSearched.passed
         TweetPosted.followers TweetPosted.retweets SentimentMeasured.tweets SentimentMeasured.news
         VerdictGiven.prompt_tokens VerdictGiven.reply_tokens VerdictGiven.latency_ms VerdictFailed.latency_ms
         VerdictFailed.prompt_tokens VerdictFailed.reply_tokens ModelCallEnded.prompt_tokens ModelCallEnded.reply_tokens
@@ -72,6 +76,7 @@ NUMBERS = {
         JournalProcessed.bars_needed SoftwareChanged.part""",
     "not positive": "PricePart.drawdown",
     "0 to 1": """
+        LessonProposed.p_value
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         TradeProposed.confidence
         Vote.confidence QuestionScreened.confidence TradeProposed.conviction OutcomeMeasured.confidence
@@ -83,6 +88,7 @@ NUMBERS = {
     "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi",
     "time": """
+        LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         VerdictRequested.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
         BacklogFound.until""",
@@ -92,6 +98,7 @@ NUMBERS = {
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         PositionPredicted.expires_at""",
     "any": """
+        Sample.mean_pct Sample.others_mean_pct
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
         TradeClosed.return_pct Neighbour.return_pct""",
@@ -150,6 +157,7 @@ MULTILINE = {
         ProcessingFailed.error
         InstructionPart.text TextPart.text""",
     2_000: """
+        LessonApproved.reason LessonDismissed.reason
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
@@ -191,6 +199,9 @@ MAY_BE_EMPTY = """
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version
     SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256
     TradeRequested.reason TradeRequested.deployment TradeRequested.signature
+    ReviewRequested.deployment ReviewRequested.signature LessonApplied.operator
+    LessonApproved.reason LessonApproved.deployment LessonApproved.signature
+    LessonDismissed.reason LessonDismissed.deployment LessonDismissed.signature
     TradeWithdrawn.reason TradeWithdrawn.deployment TradeWithdrawn.signature
     TradeProposed.request TradeApproved.request TradeRejected.request ConfirmationRequested.request"""
 

@@ -105,6 +105,15 @@ def _elsewhere(entry: Entry) -> str | None:
     return None
 
 
+def losing_pattern(entry: Entry) -> Reading | None:
+    """Fail if a lesson is against the strategy's opening of a position. Lessons know nothing of additions."""
+    terms, facts = entry.terms, entry.facts
+    if terms.request or entry.held or entry.standing is TRIAL:
+        return None
+    found = facts.lessons.against(facts.orders.listings[entry.index][0], entry.side, entry.now)
+    return Reading(passed=False, limit=found[0], value=found[1]) if found else None
+
+
 def orders_today(entry: Entry) -> Reading:
     """Count the entries that were approved earlier in the UTC day."""
     most, count = entry.facts.exact["max_orders_per_day"], entry.standing.orders_today

@@ -9,6 +9,7 @@ import msgspec
 from quorum.agents import features as f
 from quorum.agents.breakers import Breakers
 from quorum.agents.features import Features
+from quorum.agents.lessons.agent import Lessons
 from quorum.agents.memory.trades import Trades
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
@@ -30,6 +31,7 @@ class Facts(msgspec.Struct):
     breakers: Breakers
     orders: Orders
     trades: Trades
+    lessons: Lessons
     limits: RiskSettings
     exact: dict[str, Decimal]
     """The limits that are numbers and are set, as decimals."""

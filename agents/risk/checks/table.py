@@ -70,6 +70,7 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("too close to liquidation", "min_liquidation_distance_pct", c.isolated_distance, _margined),
     Rejects("similar trades lost", "rag.min_weighted_win_rate", c.similar_trades, lambda book: book.rag),
     Reduces("position size", "max_quantity", room.quantity),
+    Rejects("losing pattern", "", c.losing_pattern, lambda book: book.lessons.is_on),
     Reduces("exposure per instrument", "max_position_pct", room.position),
     Reduces("gross exposure", "max_exposure_pct", room.gross),
     Reduces("net exposure", "max_net_exposure_pct", room.net),

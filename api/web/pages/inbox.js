@@ -35,6 +35,7 @@ export async function inboxPage({ book, all }) {
       h("div.stack",
         list("Trades to confirm", inbox.trades, trade, "No trade is waiting."),
         list("Texts to review", inbox.texts, text, "No text is waiting."),
+        inbox.lessons.length > 0 && list("Lessons", inbox.lessons, lesson),
         list("Latest alerts", inbox.alerts, alertItem, "No alerts."),
       ),
       h("div.stack",
@@ -74,6 +75,11 @@ function trade(item) {
 function text(item) {
   const subject = () => [h("p", item.sentence), evidence((item.subject ?? item).event)];
   return decision(item, ["reject", "accept"], item.event.cause, subject);
+}
+
+function lesson(item) {
+  const subject = () => [h("p", badge(item.status), " ", item.sentence), item.evidence.map((line) => caption(line))];
+  return decision(item, item.status === "waiting" ? ["dismiss", "approve"] : ["dismiss"], item.event.id, subject);
 }
 
 function alertItem({ book, event, sentence }) {

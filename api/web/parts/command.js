@@ -17,6 +17,8 @@ const COMMANDS = {
   decline: ["Decline this trade of", "No order is sent."],
   accept: ["Accept this text for", "Models will read the text, and their votes can lead to a trade."],
   reject: ["Reject this text for", "Models will never read the text."],
+  approve: ["Approve this lesson of", "Risk refuses the strategy's entries under these conditions until it expires."],
+  dismiss: ["Dismiss this lesson of", "It refuses nothing, and is not proposed again for a while."],
 };
 
 /** Build a command's button, if the user may give it. `subject()` shows the trade or text with the id `target`. */

@@ -1,0 +1,1 @@
+"""Learns from closed trades which entries to refuse."""

@@ -1,0 +1,85 @@
+"""Prints win rates, lessons and the steps of a review."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Sequence
+
+import msgspec
+from rich import box
+from rich.table import Column, Table
+
+from quorum.agents.lessons.search import search
+from quorum.agents.lessons.status import LessonEvent, lessons_in
+from quorum.cli.console import Console
+from quorum.cli.lessons.sources import History
+from quorum.cli.output import json_text
+from quorum.replay.formats import day
+from quorum.replay.report.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
+from quorum.replay.timeline.describe import describe
+from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.book.lessons import name_of
+
+
+def print_json(history: History) -> None:
+    """Print win rates and lessons as one object."""
+    document = {"win_rates": win_rates(history.book, history.cases), "lessons": history.lessons}
+    sys.stdout.write(json_text(msgspec.to_builtins(document)))
+
+
+def print_history(history: History) -> None:
+    """Print win rates, and the lessons with their evidence."""
+    _print_rates(history)
+    for conditions in history.book.lessons.avoid:
+        _print(f"{name_of(conditions)}: in force (lessons.avoid)")
+    for lesson in history.lessons:
+        _print(*summary_of(lesson))
+    if not history.lessons:
+        _print("The book has no learned lessons.")
+
+
+def print_review(steps: Sequence[Event]) -> None:
+    """Print what a live book's review did."""
+    for step in steps:
+        if not isinstance(step, LessonEvent):
+            _print(describe(step))
+    for lesson in lessons_in(step for step in steps if isinstance(step, LessonEvent)):
+        approve = f"To approve: quorum lessons approve {lesson.proposal.book} {lesson.proposal.id[:8]}"
+        _print(*summary_of(lesson), *([approve] if lesson.status == "waiting" else []))
+
+
+def print_search(history: History) -> None:
+    """Search a run's latest trades as its book would. Print each candidate, and those that pass as settings."""
+    settings = history.book.lessons
+    cases = history.cases[-settings.window_trades :]
+    _print_rates(history)
+    if len(cases) < settings.fewest_trades:
+        _print(f"Too few trades to learn from: {len(cases):,} of {settings.fewest_trades:,}. Backtest a longer period.")
+        return
+    tried, findings = search(cases, settings, settings.avoid)
+    _print(f"Searched the last {len(cases):,} trades under {tried:,} conditions and pairs; {len(findings)} stood out.")
+    for conditions, samples, p_value, objection in findings:
+        verdict = f"not proposed, because {objection}" if objection else "proposed"
+        _print(f"{name_of(conditions)}: {verdict}", *evidence(samples, p_value))
+    passed = [finding.conditions for finding in findings if not finding.objection]
+    if not passed:
+        _print("No lesson is proposed.")
+        return
+    _print("\nTo apply, paste this into the book. A backtest on the trades that taught it looks too good.\n")
+    avoid = f"avoid:  # judge these with --from {day(cases[-1].closed_at + NS_PER_DAY)}"
+    _print("lessons:", avoid, *(f"  - {json.dumps(conditions)}" for conditions in (*settings.avoid, *passed)))
+
+
+def _print_rates(history: History) -> None:
+    if not history.cases:
+        _print("No trade has closed.")
+        return
+    table = Table(HEADINGS[0], *(Column(heading, justify="right") for heading in HEADINGS[1:]), box=box.SIMPLE)
+    for row in win_rates(history.book, history.cases):
+        table.add_row(*row.cells)
+    Console(highlight=False).print(table, f"{CHANCE}\n")
+
+
+def _print(title: str, *details: str) -> None:
+    sys.stdout.write("\n  ".join((title, *details)) + "\n")

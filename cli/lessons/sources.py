@@ -1,0 +1,94 @@
+"""Reads closed trades and lessons from a run, a new backtest or a live book."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+import typer
+from msgspec.structs import replace
+
+from quorum.agents.lessons.search import Case
+from quorum.agents.lessons.status import Lesson
+from quorum.cli.book.files import archive_of, load_book
+from quorum.cli.cluster import cluster, loaded_registry, running_book
+from quorum.cli.live.control import chosen
+from quorum.cli.replay.replay import INTERRUPTED, run_with_progress
+from quorum.cli.span import parse_span
+from quorum.replay.report.lessons import read_cases, read_lessons
+from quorum.replay.run import Run
+from quorum.replay.rundir import BOOK, RunDir
+from quorum.replay.settings import Settings
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError, QuorumError
+from quorum.schemas.events.lessons import LessonProposed
+from quorum.schemas.topics import TOPIC_OF
+
+
+class History(NamedTuple):
+    """A book's closed trades and its lessons, oldest first."""
+
+    book: Book
+    cases: list[Case]
+    lessons: list[Lesson]
+
+
+def is_path(argument: str) -> bool:
+    """Return whether an argument cannot be a book's name. No file in the current folder can hide a live book."""
+    return not re.fullmatch(r"[a-z0-9-]+", argument)
+
+
+def of_run(folder: Path) -> History:
+    """Read a run. Raises ArchiveError if it is none, or did not record its trades."""
+    if not (folder / BOOK).is_file():
+        raise ArchiveError(f"{folder}: is not the folder of a run: {BOOK} is missing")
+    run = RunDir(folder)
+    book, cases = run.book(), read_cases(run)
+    if not cases and not book.lessons.learn:
+        raise ArchiveError(
+            f"{folder}: recorded no trade's conditions; replay with `lessons.learn: true`, or run `quorum nightly` on"
+            " the BOOK.yaml"
+        )
+    return History(book, cases, read_lessons(run))
+
+
+def of_backtest(path: Path, archive: str | None, start: str | None, end: str | None) -> History:
+    """Backtest a book that records its trades but learns nothing on the way, and print the run's caveats."""
+    book, (start_ns, end_ns) = load_book(path), parse_span(start, end)
+    book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
+    with TemporaryDirectory() as folder:
+        out, source = Path(folder) / "run", archive_of(book, path, archive)
+        settings = Settings(archive=source, out=out, start_ns=start_ns, end_ns=end_ns, report=False, log="decisions")
+        summary = run_with_progress(Run(book, settings))
+        if summary.interrupted:
+            raise typer.Exit(INTERRUPTED)
+        sys.stderr.writelines(f"quorum: {caveat}\n" for caveat in summary.caveats)
+        return of_run(out)
+
+
+def of_live(name: str) -> History:
+    """Return a live book's latest trades and open lessons. Raises QuorumError if it does not run or keeps no trades."""
+    from quorum.streams.ops.changes import present_state
+
+    kafka = cluster()
+    running_book(loaded_registry(kafka), name)
+    desk = present_state(kafka, name).running.desk
+    if desk is None or not desk.book.keeps_trades:
+        raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
+    return History(desk.book, desk.lessons.cases(), list(desk.lessons.state.lessons.values()))
+
+
+def lesson_id(book: str, begins: str) -> str:
+    """Return the ID of the live book's open lesson that starts with `begins`. Raises QuorumError unless one does."""
+    return chosen([lesson.proposal.id for lesson in of_live(book).lessons], begins, book, "open lesson")
+
+
+def review_steps(book: str, seq: int) -> list[Event]:
+    """Return the events of the review that a live book's journal entry `seq` asked for."""
+    from quorum.streams.ops.commands import emitted_at
+
+    return list(emitted_at(cluster(), TOPIC_OF[LessonProposed], book, seq))

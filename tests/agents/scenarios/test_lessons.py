@@ -1,0 +1,195 @@
+"""A desk that loses every morning learns it, waits for approval, refuses those entries, and forgets the lesson."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.pipeline import Desk
+from quorum.agents.running import RunningBook
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book, settings_of
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.control import BookChangeRequested, TradeRequested
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.lessons import (
+    LessonApproved,
+    LessonDismissed,
+    LessonEnded,
+    LessonProposed,
+    LossesSearched,
+    ReviewRequested,
+    TradesReviewed,
+)
+from quorum.schemas.events.operations import AlertRaised
+from tests.agents.answers import filled, proposal
+from tests.agents.builders import BTC, bar, clock, confirm, make_book, make_input
+from tests.agents.scene import all_of, kinds, only
+from tests.agents.trading import FALLING, RISING, scene_of
+
+DAY, MORNING = 1440, 8 * 60
+NOW = 30 * DAY
+LEARN = {"learn": True, "min_trades": 10, "ttl_days": 2}
+
+
+def book_of(risk: dict[str, Any] | None = None, **lessons: Any) -> Book:
+    return make_book(models=0, risk=risk or {}, lessons=LEARN | lessons)
+
+
+def propose(desk: Desk, minutes: float, target: str = "long") -> list[Event]:
+    desk.apply(bar(minutes, 100.0))
+    return desk.apply(proposal(minutes, target, 100.0))
+
+
+def round_trip(desk: Desk, minutes: float, exit_price: float) -> None:
+    desk.apply(filled(only(OrderRequested, propose(desk, minutes)), 100.0))
+    desk.apply(filled(only(OrderRequested, propose(desk, minutes + 1, "flat")), exit_price))
+
+
+@cache
+def month() -> bytes:
+    """Return the state after 90 trades, of which those between 08:00 and 12:00 lost."""
+    desk = Desk(book_of())
+    for day in range(30):
+        for hour, exit_price in ((1, 101.0), (8 + day % 4, 99.0), (17, 100.5)):
+            round_trip(desk, day * DAY + hour * 60, exit_price)
+    return desk.snapshot()
+
+
+def restored(book: Book, snapshot: bytes) -> Desk:
+    desk = Desk(book)
+    desk.restore(snapshot)
+    return desk
+
+
+def taught(**settings: Any) -> tuple[Desk, str]:
+    """Return a desk that was restarted after it proposed the lesson, and the lesson's id."""
+    desk = restored(book_of(**settings), month())
+    lesson = only(LessonProposed, desk.apply(clock(NOW)))
+    assert lesson.conditions == ("hours=08-12",)
+    return restored(desk.book, desk.snapshot()), lesson.id
+
+
+def command(desk: Desk, kind: type[Event], minutes: float = NOW, **fields: Any) -> list[Event]:
+    return desk.apply(make_input(kind, minutes, "book", operator="ann", **fields))
+
+
+@pytest.mark.parametrize(
+    ("settings", "steps"),
+    [
+        ({}, "TradesReviewed LossesSearched LessonProposed AlertRaised"),
+        ({"trust": True}, "TradesReviewed LossesSearched LessonProposed LessonApplied AlertRaised"),
+        ({"min_trades": 11}, "TradesReviewed LossesSearched"),
+        ({"min_trades": 15}, "TradesReviewed LossesSearched"),
+        ({"min_trades": 16}, "TradesReviewed"),
+        ({"max_p_value": 0.0001}, "TradesReviewed LossesSearched"),
+        ({"avoid": [["hours=08-12"]]}, "TradesReviewed LossesSearched"),
+        ({"learn": False}, "AlertRaised"),
+    ],
+)
+def test_each_step_of_a_review_is_an_event(settings: dict[str, Any], steps: str) -> None:
+    assert kinds(command(restored(book_of(**settings), month()), ReviewRequested)) == steps.split()
+
+
+def test_a_review_runs_at_the_midnight_after_a_trade() -> None:
+    desk = Desk(book_of())
+    round_trip(desk, 5, 99.0)
+    assert [len(all_of(TradesReviewed, desk.apply(clock(at)))) for at in (DAY - 0.01, DAY, 2 * DAY)] == [0, 1, 0]
+
+
+@pytest.mark.parametrize(
+    ("decisions", "minutes", "is_refused"),
+    [
+        ((), MORNING, False),
+        ((LessonApproved,), MORNING - 1, False),
+        ((LessonApproved,), MORNING, True),
+        ((LessonApproved,), MORNING + 239, True),
+        ((LessonApproved,), MORNING + 240, False),
+        ((LessonApproved,), MORNING + DAY, True),
+        ((LessonApproved,), MORNING + 2 * DAY, False),
+        ((LessonApproved, LessonDismissed), MORNING, False),
+        ((LessonDismissed, LessonApproved), MORNING, False),
+    ],
+)
+def test_only_a_lesson_in_force_refuses(decisions: tuple[type[Event], ...], minutes: int, is_refused: bool) -> None:
+    desk, lesson = taught()
+    for kind in decisions:
+        command(desk, kind, lesson=lesson)
+    desk = restored(desk.book, desk.snapshot())
+    desk.apply(clock(NOW + minutes))
+    refusals = [(each.limit, each.value) for each in all_of(TradeRejected, propose(desk, NOW + minutes))]
+    assert refusals == [(f"lesson {lesson}", "hours=08-12")] * is_refused
+
+
+def test_a_refused_reversal_still_closes_a_partly_filled_position() -> None:
+    desk, _ = taught(trust=True)
+    desk.apply(filled(only(OrderRequested, propose(desk, NOW + MORNING - 1)), 100.0, "1"))
+    answers = propose(desk, NOW + MORNING, "short")
+    assert only(TradeApproved, answers).reduce_only
+    assert only(TradeRejected, answers).reason == "losing pattern"
+
+
+def test_a_manual_trade_passes() -> None:
+    desk, _ = taught(trust=True, risk={"manual_trades": True})
+    desk.apply(bar(NOW + MORNING, 100.0))
+    assert only(
+        TradeApproved, command(desk, TradeRequested, NOW + MORNING, instrument=BTC, target="long", stop_price=90.0)
+    )
+
+
+def test_a_lesson_applies_to_a_trade_that_awaited_confirmation() -> None:
+    desk, lesson = taught(risk={"confirm_above_notional": 1})
+    asked = only(ConfirmationRequested, propose(desk, NOW + MORNING))
+    command(desk, LessonApproved, NOW + MORNING, lesson=lesson)
+    assert only(TradeRejected, desk.apply(confirm(NOW + MORNING, asked.id))).reason == "losing pattern"
+
+
+def test_a_dismissed_lesson_does_not_return_with_the_next_search() -> None:
+    desk, lesson = taught(trust=True, min_trades=5)
+    command(desk, LessonDismissed, lesson=lesson)
+    for missing in range(9, 0, -1):
+        assert only(TradesReviewed, command(desk, ReviewRequested, NOW + 100 - 5 * missing)).missing == missing
+        round_trip(desk, NOW + 100 - 5 * missing, 101.0)
+    later = restored(desk.book, desk.snapshot())
+    assert only(LossesSearched, command(desk, ReviewRequested, NOW + 2 * DAY - 1)).tested == 0
+    assert only(LossesSearched, command(later, ReviewRequested, NOW + 2 * DAY)).tested == 1
+
+
+def test_an_approval_at_the_expiry_is_refused() -> None:
+    desk, lesson = taught()
+    assert only(AlertRaised, command(desk, LessonApproved, NOW + 2 * DAY, lesson=lesson)).refuses
+
+
+@pytest.mark.parametrize("learn", [True, False])
+def test_lessons_outlive_new_settings_unless_learning_ends(learn: bool) -> None:
+    running = RunningBook("book")
+    running.desk, _ = taught(trust=True)
+    request = make_input(BookChangeRequested, NOW, "book", operator="ann", settings=settings_of(book_of(learn=learn)))
+    assert bool(all_of(LessonEnded, running.process([replace(request, seq=9)]))) != learn
+    assert bool(all_of(TradeRejected, propose(running.desk, NOW + MORNING))) == learn
+
+
+def test_a_refused_signal_is_proposed_once_and_the_next_one_trades() -> None:
+    scene = scene_of("advisory", models=0, lessons={"avoid": [["weekday=mon", "side=long"]]})
+    refusal = only(TradeRejected, scene.market([*RISING, 104.0, 105.0]))
+    assert (refusal.limit, refusal.value) == ("lessons.avoid", "weekday=mon and side=long")
+    assert only(TradeApproved, scene.market(FALLING, 7)).side == "sell"
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"avoid": [[]]}, "every entry"),
+        ({"avoid": [["weekday=sunday"]]}, "use one of weekday=mon"),
+        ({"avoid": [["weekday=sat", "weekday=sun"]]}, "a list of its own"),
+        ({"learn": False, "trust": True}, "nothing to trust"),
+        ({"window_trades": 59}, "60 or more"),
+    ],
+)
+def test_settings_that_could_never_work_are_refused(settings: dict[str, Any], message: str) -> None:
+    with pytest.raises(BookError, match=message):
+        book_of(**settings)

@@ -38,7 +38,7 @@ from quorum.agents.features import RETURN, Features
 from quorum.agents.frame import Frame
 from quorum.agents.lessons.agent import Lessons
 from quorum.agents.memory.trades import Trades
-from quorum.agents.outcomes import Outcomes
+from quorum.agents.outcomes.agent import Outcomes
 from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio

@@ -192,7 +192,7 @@ class Engine:
         self._count(frame, lo, last)
         self.seq, self.now = before + last - 1, ticks[-1].at
         if self._recorded_answers is not None and desk.has_asked:
-            applied = AppliedQuestions(self._recorded_answers, desk.notes, asked)
+            applied = AppliedQuestions(self._recorded_answers, desk.notes, asked, desk.offset)
             self._pushed += applied.entries - len(ticks)
             self.applied += behind - asked
             for model, cost in self._recorded_answers.cost_usd(asked, behind).items():

@@ -15,7 +15,7 @@ from typing import ClassVar, Literal, Protocol
 
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
-from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
@@ -36,7 +36,9 @@ DECISION_INPUTS = ("control", "fills")
 DECISION_TOPICS = (*DECISION_INPUTS, "proposals", "risk-decisions", "orders", "portfolio", "alerts")
 """Topics in a log of decisions: what was decided and what came of it."""
 DECISIONS = frozenset(
-    kind for kind, topic in TOPIC_OF.items() if topic in DECISION_TOPICS and kind is not OutcomeMeasured
+    kind
+    for kind, topic in TOPIC_OF.items()
+    if topic in DECISION_TOPICS and kind not in (OutcomeMeasured, PredictionsScored)
 )
 """Event types in a log of decisions. Outcomes are left out, because they measure predictions, not decisions."""
 

@@ -273,7 +273,13 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="portfolio",
-        events=(accounting.PositionChanged, accounting.EquityMarked, accounting.OutcomeMeasured, trades.TradeClosed),
+        events=(
+            accounting.PositionChanged,
+            accounting.EquityMarked,
+            accounting.OutcomeMeasured,
+            accounting.PredictionsScored,
+            trades.TradeClosed,
+        ),
         written_by=("desk",),
         key="book",
         partitions=8,

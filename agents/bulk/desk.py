@@ -34,7 +34,7 @@ from quorum.agents.exits.agent import Exits
 from quorum.agents.features import Features
 from quorum.agents.frame import Frame
 from quorum.agents.orders import Orders
-from quorum.agents.outcomes import Outcomes
+from quorum.agents.outcomes.agent import Outcomes
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.records import RULE_ANSWERS, Shown
@@ -101,6 +101,8 @@ class BulkDesk(ABC):
         self._room = NoteBuffer(notes, np.zeros((MAX_NOTES, count)), *np.zeros((2, MAX_NOTES, count), np.int64))
         self.notes = self._noted(0)
         """Clock ticks that the last scan handled between rows. The next scan overwrites the arrays."""
+        self.offset = 0
+        """What to add to the row of a note to get its `Observation.position`."""
         self.has_asked = False
         """Whether recorded questions were asked at any of these ticks."""
         self._reach = Reach()
@@ -172,10 +174,12 @@ class BulkDesk(ABC):
             frame.columns, *book, watch, (lo, hi, until, answered), timers, *questions, self._room
         )
         self.features.name_last(frame, lo, stop)
+        if self.outcomes.is_detailed:
+            self.outcomes.pass_rows(frame, lo, stop)
         if rule:
             rule.ahead.advance(stop)
         if noted or self.notes.ticks:
-            self.notes = self._noted(noted)
+            self.notes, self.offset = self._noted(noted), self.outcomes.excursions.queued - stop
             if noted and self.notes.ticks[-1].at >= day_at:
                 self.breakers.begin_day(self.notes.ticks[-1].at)
             self.has_asked = self._applies_answers and any(tick.bits & ASKED for tick in self.notes.ticks)
@@ -236,6 +240,8 @@ class BulkDesk(ABC):
     def apply_row(self, frame: Frame, row: int, seq: int) -> list[Event]:
         """Apply one row, which is journal entry `seq`, and return all events that follow from it."""
         self.features.name_last(frame, row, row + 1)
+        if self.outcomes.is_detailed:
+            self.outcomes.pass_rows(frame, row, row + 1)
         bits, equity = apply_one_row(frame.columns, self._arrays, self.portfolio.cash_float, row)
         if self.rule and not self.rule.state.has_failed:
             bits |= RULE_ANSWERS if self.rule.next_row(frame, row) == row else 0

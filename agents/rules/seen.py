@@ -8,7 +8,7 @@ from typing import Protocol
 
 import msgspec
 
-from quorum.agents.outcomes import Observation
+from quorum.agents.outcomes.agent import Observation
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import Booking

@@ -4,25 +4,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any, Literal, NamedTuple, get_args
-
-import numpy as np
-from numpy.typing import NDArray
+from typing import NamedTuple
 
 from quorum.api.predictions.cache import Derived
-from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
+from quorum.replay.measures.outcomes.scorecard import OUTCOME, Table, outcome_row, table_of
+from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven
 
-Timeframe = Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d", "1w"]
-"""Class of a measured horizon, named after its lower bound: `1h` is from one hour to just under four."""
-TIMEFRAMES: tuple[Timeframe, ...] = get_args(Timeframe)
-_BOUNDS_NS = np.array([5, 15, 30, 60, 240, 1440, 10_080]) * NS_PER_MIN
-
-Table = dict[str, NDArray[Any]]
 _ANSWER = {"at": "i8", "symbol": "i2", "result": "i2", "latency_ms": "f8", "prompt": "f8", "reply": "f8", "cost": "O"}
-_OUTCOME = {"at": "i8", "until": "i8", "symbol": "i2", "buy": "?", "confidence": "f8", "move": "f8", "correct": "?"}
 
 
 class Columns(NamedTuple):
@@ -52,22 +43,13 @@ def columns_of(events: Sequence[Event]) -> Columns:
             result = results[event.action if isinstance(event, ConsensusReached) else event.reason]
             answers[VOTE_NAME].append((at, symbols[event.instrument], result, 0, 0, 0, NOTHING))
         elif isinstance(event, OutcomeMeasured):
-            measured = (event.action == "BUY", event.confidence, event.return_pct, event.correct)
-            outcomes[event.model].append((at - event.horizon_ms * NS_PER_MS, at, symbols[event.instrument], *measured))
+            outcomes[event.model].append(outcome_row(event, symbols[event.instrument]))
     names = sorted({*answers, *outcomes}, key=lambda name: (name == VOTE_NAME, name))
-    tables = {name: _table(outcomes[name], _OUTCOME) for name in names}
-    for table in tables.values():
-        table["timeframe"] = np.searchsorted(_BOUNDS_NS, table["until"] - table["at"], side="right")
-    return Columns(list(symbols), list(results), {name: _table(answers[name], _ANSWER) for name in names}, tables)
+    tables = {name: table_of(outcomes[name], OUTCOME) for name in names}
+    return Columns(list(symbols), list(results), {name: table_of(answers[name], _ANSWER) for name in names}, tables)
 
 
 COLUMNS = Derived(columns_of, VerdictGiven, VerdictFailed, ConsensusReached, ConsensusFailed, OutcomeMeasured)
-
-
-def _table(rows: list[tuple[object, ...]], types: dict[str, str]) -> Table:
-    records = np.array(rows, dtype=list(types.items()))
-    order = np.argsort(records["at"], kind="stable")
-    return {name: records[name][order] for name in types}
 
 
 def between(table: Table, start: int, end: int) -> Table:

@@ -8,12 +8,13 @@ import io
 from msgspec.structs import asdict
 
 from quorum.agents.rules.money import plain
-from quorum.api.predictions.scores import HitRate, Latency, ModelScore, ModelScores
+from quorum.api.predictions.scores import Latency, ModelScore, ModelScores
+from quorum.replay.measures.outcomes.scorecard import HitRate
 from quorum.replay.measures.trades import iso
 from quorum.replay.report.tables import inert
 
 HEADER = (
-    *("book", "symbol", "timeframe", "model", "row", "start", "end"),
+    *("book", "symbol", "timeframe", "regime", "model", "row", "start", "end"),
     *HitRate.__struct_fields__,
     *("brier", "answers", "errors", "cost_usd"),
     *(f"latency_{name}" for name in Latency.__struct_fields__),
@@ -28,6 +29,7 @@ def scores_csv(scores: ModelScores) -> str:
     whole = _times(wanted.start or scores.options.start, wanted.end or scores.options.end)
     for score in scores.models:
         names = {"book": scores.book, "symbol": wanted.symbol, "timeframe": wanted.timeframe, "model": score.model}
+        names["regime"] = wanted.regime
         labels = {column: inert(name or "all") for column, name in names.items()}
         writer.writerow({**labels, "row": "total", **whole, **_totals(score)})
         for period in score.over_time:

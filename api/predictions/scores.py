@@ -10,12 +10,14 @@ import msgspec
 import numpy as np
 
 from quorum.agents.consensus import ACTIONS
-from quorum.api.predictions.columns import TIMEFRAMES, Columns, Table, Timeframe, between, where
-from quorum.replay.measures.calibration import DIGITS, Calibration, calibration_of
-from quorum.replay.measures.intervals import effective_size, wilson
+from quorum.agents.outcomes.scorecards import TIMEFRAMES
+from quorum.agents.rules.regime import REGIMES
+from quorum.api.predictions.columns import Columns, between, where
+from quorum.replay.measures.calibration import Calibration, calibration_of
+from quorum.replay.measures.outcomes.scorecard import HitRate, Table, hit_rate
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.schemas.fields import LATEST_NS
+from quorum.schemas.events.accounting import VOTE_NAME, Timeframe
+from quorum.schemas.fields import LATEST_NS, Regime
 
 MAX_PERIODS = 60
 PERIODS_NS = (60 * NS_PER_MIN, 360 * NS_PER_MIN, *(days * NS_PER_DAY for days in (1, 7, 28, 91, 364, 3640)))
@@ -24,26 +26,8 @@ METHOD = (
     "That is measured at the first scheduled question after its horizon, so up to `analysts.every_min` later.",
     "Intervals are 95% intervals for the effective sample size, which counts overlapping horizons only once.",
     "The base rate is the accuracy of guessing with the same mix of BUY and SELL over the same horizons.",
+    "Profit factor and excursions are before costs, and have no interval.",
 )
-
-
-class HitRate(msgspec.Struct, kw_only=True):
-    """How often predictions came true."""
-
-    predictions: int
-    effective_predictions: float
-    """Number of independent predictions that these are worth, given that their horizons overlap."""
-    hits: int
-    rate: float
-    low: float
-    """Lower bound of the 95% interval of `rate`, for the effective sample size."""
-    high: float
-    base_rate: float
-    """Rate of guessing with the same mix of BUY and SELL."""
-    always_buy_rate: float
-    """Share of the horizons over which the price rose."""
-    versus_base: Literal["better", "worse", "unclear"]
-    """`unclear` if the interval contains the base rate."""
 
 
 class AccuracyPeriod(msgspec.Struct, kw_only=True):
@@ -90,6 +74,7 @@ class ScoreFilter(msgspec.Struct, kw_only=True):
 
     symbol: str | None = None
     timeframe: Timeframe | None = None
+    regime: Regime | None = None
     start: int | None = None
     end: int | None = None
     """Exclusive."""
@@ -100,6 +85,7 @@ class ScoreOptions(msgspec.Struct, kw_only=True):
 
     symbols: list[str]
     timeframes: list[Timeframe]
+    regimes: list[Regime]
     start: int | None
     end: int | None
 
@@ -150,6 +136,8 @@ def _notes(kind: str, columns: Columns, wanted: ScoreFilter) -> list[str]:
         notes.insert(0, f"These rows mix horizons ({listed}) and cannot be compared; choose one timeframe.")
     if wanted.timeframe:
         notes.append("The timeframe applies to accuracy and calibration, not to answers, latency and cost.")
+    if wanted.regime:
+        notes.append("The regime applies to accuracy and calibration, not to answers, latency and cost.")
     if kind == "live":
         notes.append("A model's answers, latency and cost go back only as far as `quorum serve --history`.")
     else:
@@ -163,6 +151,8 @@ def _filtered(table: Table, columns: Columns, wanted: ScoreFilter) -> Table:
         table = where(table, "symbol", columns.symbols.index(wanted.symbol) if wanted.symbol in columns.symbols else -1)
     if wanted.timeframe and "timeframe" in table:
         table = where(table, "timeframe", TIMEFRAMES.index(wanted.timeframe))
+    if wanted.regime and "regime" in table:
+        table = where(table, "regime", REGIMES.index(wanted.regime))
     return table
 
 
@@ -176,7 +166,8 @@ def _options(columns: Columns) -> ScoreOptions:
     measured = columns.outcomes.values()
     start, end = _span([*columns.answers.values(), *measured]) or (None, None)
     timeframes = [name for code, name in enumerate(TIMEFRAMES) if any(code in table["timeframe"] for table in measured)]
-    return ScoreOptions(symbols=sorted(columns.symbols), timeframes=timeframes, start=start, end=end)
+    regimes = [name for code, name in enumerate(REGIMES) if any(code in table["regime"] for table in measured)]
+    return ScoreOptions(symbols=sorted(columns.symbols), timeframes=timeframes, regimes=regimes, start=start, end=end)
 
 
 def _score(model: str, answers: Table, outcomes: Table, results: Sequence[str], periods: range) -> ModelScore:
@@ -187,14 +178,14 @@ def _score(model: str, answers: Table, outcomes: Table, results: Sequence[str], 
         waits = answers["latency_ms"][valid]
         p50, p99, longest = np.quantile(waits, (0.5, 0.99, 1), method="inverted_cdf").tolist()
         latency = Latency(mean_ms=round(float(waits.mean()), 3), p50_ms=p50, p99_ms=p99, max_ms=longest)
-    accuracy = _hit_rate(outcomes)
+    accuracy = hit_rate(outcomes)
     return ModelScore(
         model=model,
         accuracy=accuracy,
         over_time=[
             AccuracyPeriod(start=start, accuracy=found)
             for start in periods
-            if (found := _hit_rate(between(outcomes, start, start + periods.step)))
+            if (found := hit_rate(between(outcomes, start, start + periods.step)))
         ],
         calibration=calibration_of(np.stack((outcomes["confidence"], outcomes["correct"])).T) if accuracy else None,
         answers=len(valid),
@@ -204,27 +195,4 @@ def _score(model: str, answers: Table, outcomes: Table, results: Sequence[str], 
         prompt_tokens=int(answers["prompt"].sum(where=valid)),
         reply_tokens=int(answers["reply"].sum(where=valid)),
         cost_usd=sum(filter(None, answers["cost"].tolist()), Decimal(0)),
-    )
-
-
-def _hit_rate(outcomes: Table) -> HitRate | None:
-    total, move = len(outcomes["at"]), outcomes["move"]
-    if not total:
-        return None
-    hits, buys, rose, fell = (
-        int(np.count_nonzero(rows)) for rows in (outcomes["correct"], outcomes["buy"], move > 0, move < 0)
-    )
-    size = effective_size(outcomes["at"], outcomes["until"])
-    low, high = (round(bound, DIGITS) for bound in wilson(hits / total, size))
-    base = round((buys * rose + (total - buys) * fell) / total**2, DIGITS)
-    return HitRate(
-        predictions=total,
-        effective_predictions=round(size, 1),
-        hits=hits,
-        rate=round(hits / total, DIGITS),
-        low=low,
-        high=high,
-        base_rate=base,
-        always_buy_rate=round(rose / total, DIGITS),
-        versus_base="better" if base < low else "worse" if base > high else "unclear",
     )

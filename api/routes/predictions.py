@@ -13,7 +13,7 @@ from fastapi import APIRouter, Depends, FastAPI, Path, Query, Response, WebSocke
 from pydantic import BaseModel, Field
 
 from quorum.api.predictions.analysis import ActiveSignal, Analysis, analyze, cautions, moment, signals_of
-from quorum.api.predictions.columns import COLUMNS, Timeframe
+from quorum.api.predictions.columns import COLUMNS
 from quorum.api.predictions.export import scores_csv
 from quorum.api.predictions.feed import SEND_TIMEOUT_S, Feed
 from quorum.api.predictions.questions import QUESTIONS, RecordedVote
@@ -24,7 +24,8 @@ from quorum.api.sources import Sources
 from quorum.api.wire import Json, Served, returns
 from quorum.replay.timeline.timeline import seq_of
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.fields import LATEST_NS, MAX_NAME_CHARS, MAX_NOTE_CHARS
+from quorum.schemas.events.accounting import Timeframe
+from quorum.schemas.fields import LATEST_NS, MAX_NAME_CHARS, MAX_NOTE_CHARS, Regime
 
 MAX_TEXTS = 20
 SYMBOL = "`BTC`, `BTC/USD` or `BTC/USD@kraken`."
@@ -79,10 +80,12 @@ async def _feeding(app: FastAPI) -> AsyncIterator[None]:
     yield
 
 
-async def _filter(timeframe: Timeframe | None = None, start: Time = None, end: Time = None) -> ScoreFilter:
+async def _filter(
+    timeframe: Timeframe | None = None, regime: Regime | None = None, start: Time = None, end: Time = None
+) -> ScoreFilter:
     if start is not None and end is not None and end <= start:
         raise QuorumError("`end` must be after `start`")
-    return ScoreFilter(timeframe=timeframe, start=start, end=end)
+    return ScoreFilter(timeframe=timeframe, regime=regime, start=start, end=end)
 
 
 Filter = Annotated[ScoreFilter, Depends(_filter)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -12,6 +13,7 @@ from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.replay.measures.calibration import Calibration
+    from quorum.replay.measures.outcomes.scorecard import Score
 
 PIPED_WIDTH = 160
 """Width of a table that is not printed to a terminal, in characters."""
@@ -20,7 +22,19 @@ EXAMPLES = """
 One run, or several together:
   quorum models calibration runs/btc
   quorum models calibration runs/2017 runs/2022 --json
+
+\b
+Where a model is right, and where it is not:
+  quorum models calibration runs/btc --by regime --by timeframe
 """
+
+
+class Split(StrEnum):
+    """What a scorecard can be split by, besides the model."""
+
+    INSTRUMENT = "instrument"
+    TIMEFRAME = "timeframe"
+    REGIME = "regime"
 
 
 def register(models: typer.Typer) -> None:
@@ -30,17 +44,22 @@ def register(models: typer.Typer) -> None:
 
 def calibration(
     runs: Annotated[list[Path], typer.Argument(metavar="RUN", help="Folders of runs, with full logs.")],
-    as_json: Annotated[bool, typer.Option("--json", help="Print the scores as JSON, by model.")] = False,
+    by: Annotated[list[Split] | None, typer.Option(help="Split each model's row by this. Repeat to combine.")] = None,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print JSON: calibration by model, or the rows of --by.")
+    ] = False,
 ) -> None:
     """Show how reliable each model's confidence was.
 
-    Prints the Brier score and the reliability curve of each model and of the vote. A prediction is a BUY or SELL whose
-    horizon has ended; it was right if the price moved that way. Several runs are evaluated together.
+    Prints accuracy, profit factor, excursions, Brier score and reliability curve of each model and of the vote. A
+    prediction is a BUY or SELL whose horizon has ended; it was right if the price moved that way. Several runs are
+    evaluated together.
     """
     import msgspec
 
     from quorum.replay.log import NOT_AUDITABLE
     from quorum.replay.measures.calibration import calibrations
+    from quorum.replay.measures.outcomes.scorecard import scorecard
     from quorum.replay.rundir import RunDir
     from quorum.schemas.events.accounting import OutcomeMeasured
 
@@ -51,25 +70,34 @@ def calibration(
             raise ArchiveError(
                 f"{run.root}: {NOT_AUDITABLE[run.log_mode()].split(',')[0]}, so there are no outcomes; replay it"
             )
-    found = calibrations(outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured))
+    outcomes = [outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured)]
+    found, card = calibrations(outcomes), scorecard(outcomes, [split.value for split in by or ()])
     if as_json:
-        sys.stdout.write(msgspec.json.encode(found).decode() + "\n")
+        sys.stdout.write(msgspec.json.encode(card if by else found).decode() + "\n")
     elif found:
-        _print(found)
+        _print(found, card)
     else:
         sys.stdout.write("no predictions to evaluate: no BUY or SELL has reached its horizon\n")
 
 
-def _print(found: dict[str, Calibration]) -> None:
+def _print(found: dict[str, Calibration], card: list[Score]) -> None:
     from rich import box
     from rich.table import Table
+    from rich.text import Text
 
     from quorum.cli.console import Console
+    from quorum.replay.measures.outcomes.scorecard import CAUTION, HEADINGS
     from quorum.schemas.events.accounting import VOTE_NAME
 
     shown = {"the vote" if name == VOTE_NAME else name: one for name, one in found.items()}
     console = Console(file=sys.stdout, highlight=False)
     console = console if console.is_terminal else Console(file=sys.stdout, highlight=False, width=PIPED_WIDTH)
+    table = Table(box=box.SIMPLE, collapse_padding=True)
+    for heading in ("model", *card[0].group, *HEADINGS):
+        table.add_column(heading, justify="right" if heading in HEADINGS else "left", overflow="fold")
+    for score in card:
+        table.add_row(*map(Text, score.cells()))
+    console.print(table, CAUTION)
     scores = Table("model", box=box.SIMPLE)
     for heading in ("n", "right", "stated", "Brier", "= reliability", "- resolution", "+ uncertainty"):
         scores.add_column(heading, justify="right", no_wrap=True)

@@ -22,7 +22,7 @@ from quorum.agents.analysts import Analysts, digest_of, instruction_line
 from quorum.agents.bulk.layout import KEEP, REFUSED, Answers, Ask, Notes
 from quorum.agents.consensus import Consensus
 from quorum.agents.frame import BAR, MAX_NUMBER, QUOTE, TRADE, kind_name
-from quorum.agents.outcomes import Observation
+from quorum.agents.outcomes.agent import Observation
 from quorum.agents.rules.records import Shown
 from quorum.agents.strategy import bias_of
 from quorum.connectors.files.unpacking import lines
@@ -68,6 +68,7 @@ class RecordedAnswers:
             np.array([*(one.shown for one in self._recorded), _NEVER_ASKED[1]], np.float64),
         )
         self._name, self._models = book.name, book.analysts.models
+        self.index_of = {instrument.id: k for k, instrument in enumerate(book.instruments)}
         self.models = len(self._models)
         """Number of verdicts per question."""
         self._is_free = not any(verdict.cost_usd for one in recorded for verdict in one.verdicts)
@@ -145,9 +146,9 @@ class RecordedAnswers:
 class AppliedQuestions:
     """Ticks and questions that a scan applied. Their events are built only on request."""
 
-    def __init__(self, recorded_answers: RecordedAnswers, notes: Notes, asked: int) -> None:
-        """`asked` is the number of recorded questions before the first of these."""
-        self._recorded_answers, self._asked = recorded_answers, asked
+    def __init__(self, recorded_answers: RecordedAnswers, notes: Notes, asked: int, offset: int) -> None:
+        """`asked` is the number of recorded questions before the first of these. For `offset`, see `BulkDesk`."""
+        self._recorded_answers, self._asked, self._offset = recorded_answers, asked, offset
         self._notes = Notes(notes.ticks, notes.prices.copy(), notes.seen_at.copy(), notes.regimes.copy())
         self._end = notes.ticks[-1].asked
         self.entries = len(notes.ticks) + recorded_answers.models * (self._end - asked)
@@ -174,9 +175,10 @@ class AppliedQuestions:
     def __iter__(self) -> Iterator[Observation]:
         """Yield ticks, verdicts and votes in journal order, with the market data at that time."""
         first = self._asked
-        for tick, prices, seen_at, _ in zip(*self._notes, strict=True):
+        for tick, prices, seen_at, regimes in zip(*self._notes, strict=True):
             for event in self._recorded_answers.build_events(tick.at, first, tick.asked):
-                yield Observation(event, prices, seen_at)
+                regime = regimes.item(self._recorded_answers.index_of.get(getattr(event, "instrument", ""), 0))
+                yield Observation(event, prices, seen_at, regime, tick.row + self._offset)
             first = tick.asked
 
 

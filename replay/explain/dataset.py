@@ -152,7 +152,8 @@ def answer_of(verdict: VerdictGiven) -> dict[str, Any]:
 
 def _chat(example: Example) -> dict[str, Any]:
     request, verdict, outcome = example.request, example.verdict, example.outcome
-    measured = outcome and {name: getattr(outcome, name) for name in ("return_pct", "horizon_ms", "correct")}
+    names = ("return_pct", "horizon_ms", "correct", "best_pct", "worst_pct", "timeframe", "regime")
+    measured = outcome and {name: value for name in names if (value := getattr(outcome, name)) is not None}
     return {
         "messages": [
             {"role": "system", "content": example.prompt.system},

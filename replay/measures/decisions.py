@@ -16,9 +16,9 @@ from quorum.agents.consensus import takes_side
 from quorum.agents.rules.money import plain, quantize
 from quorum.agents.rules.sizing import SCALINGS
 from quorum.replay.log import JOURNAL
-from quorum.replay.measures.calibration import Calibration, calibrations
+from quorum.replay.measures.calibration import Calibration
 from quorum.replay.rundir import RunDir
-from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
+from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -179,11 +179,6 @@ class _Sums(msgspec.Struct):
 
     confidence: list[float] = []
     latency_ms: int = 0
-
-
-def read_calibrations(run: RunDir) -> dict[str, Calibration]:
-    """Return the calibration of each model and of the vote, by name."""
-    return calibrations(run.events("portfolio", OutcomeMeasured))
 
 
 def read_models(run: RunDir, measured: Mapping[str, Calibration]) -> dict[str, ModelRecord]:

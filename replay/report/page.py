@@ -28,6 +28,7 @@ from quorum.replay.log import JOURNAL
 from quorum.replay.measures.curves import monthly_returns
 from quorum.replay.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
+from quorum.replay.measures.outcomes.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.replay.measures.trades import RoundTrip
 from quorum.replay.measures.untraded import why_silent
 from quorum.replay.report.figures import Listed, figure, numbered_trades, reliability_figure
@@ -236,7 +237,10 @@ def _models(results: Results) -> dict[str, Any]:
     measured = {name: one.calibration for name, one in summary.models.items()} | {
         "the vote": summary.questions.calibration
     }
+    by = ("instrument", "timeframe", "regime")
+    rows = scorecard(results.outcomes, by) if results.book.outcomes.detailed else []
     return {
+        "scorecard": {"headings": ("model", *by, *HEADINGS), "rows": rows, "note": CAUTION},
         "silent": why_silent(results.book, summary.questions),
         "unsettled": _in_words(summary.questions.none),
         "measured": {name: one for name, one in measured.items() if one is not None},

@@ -10,6 +10,7 @@ import numpy as np
 from quorum.agents.frame import Floats
 from quorum.replay.explain.evidence import Reasons
 from quorum.replay.log import JOURNAL, LogMode
+from quorum.replay.measures.calibration import calibrations
 from quorum.replay.measures.caveats import cold_start, debt_caveats, of_lake, of_trading
 from quorum.replay.measures.curves import Curve, buy_and_hold, deepest_drawdown
 from quorum.replay.measures.decisions import (
@@ -20,7 +21,6 @@ from quorum.replay.measures.decisions import (
     Signals,
     TextRecord,
     complete,
-    read_calibrations,
     read_models,
     read_rulings,
     read_signals,
@@ -34,7 +34,7 @@ from quorum.replay.rundir import Prices, RunDir
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 
 Values = dict[str, float | None]
@@ -120,6 +120,7 @@ class Results(NamedTuple):
     """Reasons for every order that was filled."""
     signals: Signals
     rulings: Rulings
+    outcomes: list[OutcomeMeasured]
     summary: Summary
 
 
@@ -142,7 +143,8 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
     held_curve = curve_of(book, priced, marks.times, held)
     signals, rulings = read_signals(run), read_rulings(run)
-    measured = read_calibrations(run) if log_mode == "full" else {}
+    outcomes = list(run.events("portfolio", OutcomeMeasured)) if log_mode == "full" else []
+    measured = calibrations(outcomes)
     models = read_models(run, measured) if log_mode == "full" else None
     questions = None if models is None else complete(signals.questions, models, measured)
     orders, traded_to = run.counts("orders").get("OrderRequested", 0), end if stopped_at is None else stopped_at
@@ -179,7 +181,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
         timing=dict(sorted(facts.pop("timing", {}).items())),  # type: ignore[attr-defined] # the host passes a dict
         run=facts,
     )
-    return Results(run, book, prices, marks, held, curve, fills, ledger, reasons, signals, rulings, summary)
+    return Results(run, book, prices, marks, held, curve, fills, ledger, reasons, signals, rulings, outcomes, summary)
 
 
 def days(start: int, end: int) -> float:

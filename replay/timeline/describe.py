@@ -202,6 +202,10 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"Trade #{e.number}, {e.side} {e.instrument}, ended with {signed(e.pnl)} after costs ({percent(e.return_pct)})"
     ),
     accounting.EquityMarked: lambda e: f"Equity is {number(e.equity)}",
+    accounting.PredictionsScored: lambda e: (
+        f"{e.model} was right in {round(e.accuracy * e.predictions):,} of {e.predictions:,} predictions"
+        f" on {e.instrument} ({e.timeframe}, {e.regime})"
+    ),
     accounting.OutcomeMeasured: lambda e: (
         f"{e.model} was {'right' if e.correct else 'wrong'} with {e.action}:"
         f" {e.instrument} moved {percent(e.return_pct)} in {span(e.horizon_ms * NS_PER_MS)}"

@@ -78,6 +78,14 @@ class FeatureSettings(Section, frozen=True, kw_only=True):
     """Period of the usual volatility, which a turbulent market exceeds. 1,000 in a book's file; null: none does."""
 
 
+class OutcomeSettings(Section, frozen=True, kw_only=True):
+    """What is measured about predictions. It changes no decision."""
+
+    detailed: bool = False
+    """Add excursions, timeframe and regime to outcomes, and publish scorecards. True in a book's file."""
+    scorecard_days: Annotated[int, Meta(ge=1, le=366)] = 7
+
+
 class TextSettings(Section, frozen=True, kw_only=True):
     """Which texts the book uses, and which of them models may see."""
 
@@ -287,6 +295,7 @@ class Book(Section, frozen=True, kw_only=True):
     text: TextSettings = TextSettings()
     analysts: AnalystSettings = AnalystSettings()
     consensus: ConsensusSettings = ConsensusSettings()
+    outcomes: OutcomeSettings = OutcomeSettings()
     strategy: StrategySettings = StrategySettings()
     exits: ExitSettings = ExitSettings()
     risk: RiskSettings = RiskSettings()

@@ -90,6 +90,10 @@ consensus:
   prior_outcomes: 20  # neutral outcomes added to the measured ones
   disagreement_alert_min: 60  # minimum time between alerts about disagreement; null: no alerts
 
+outcomes:  # how predictions turned out (docs/outcomes.md)
+  detailed: true  # measure excursions and regimes, and publish scorecards
+  scorecard_days: 7  # period of a scorecard
+
 strategy:
   mode: {mode}  # {mode_says}
   rule: {rule}  # or your own file (docs/strategies.md); none: the vote alone decides

@@ -10,10 +10,12 @@ from typing import Literal
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.verdicts import Action
-from quorum.schemas.fields import Amount, Name, PositiveInt, Share
+from quorum.schemas.fields import Amount, Name, NonNegativeFloat, NonPositiveFloat, PositiveInt, Regime, Share, Time
 
 VOTE_NAME = "consensus"
 """The `model` of an outcome that measures the vote as a whole."""
+Timeframe = Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d", "1w"]
+"""Class of a measured horizon, named after its lower bound: `1h` is from one hour to just under four."""
 
 
 class PositionChanged(Event, frozen=True, kw_only=True):
@@ -64,3 +66,37 @@ class OutcomeMeasured(Event, frozen=True, kw_only=True):
     """Change of the instrument's price over that time, before costs."""
     correct: bool
     """True if the price rose after a BUY or fell after a SELL."""
+    best_pct: NonNegativeFloat | None = None
+    """Furthest move in the predicted direction. Like the next three, it needs `outcomes.detailed`."""
+    worst_pct: NonPositiveFloat | None = None
+    """Furthest move against the prediction."""
+    timeframe: Timeframe | None = None
+    """Class of `horizon_ms`, named after its lower bound."""
+    regime: Regime | None = None
+    """Regime of the instrument when the prediction was made."""
+
+
+class PredictionsScored(Event, frozen=True, kw_only=True):
+    """One period's outcomes of a model, for one instrument, timeframe and regime. Returns are before costs."""
+
+    instrument: Name
+    model: Name
+    timeframe: Timeframe
+    regime: Regime
+    since: Time
+    """When the first of these outcomes was measured."""
+    until: Time
+    """End of the period, inclusive."""
+    predictions: PositiveInt
+    """Horizons overlap, so this is not a number of independent samples."""
+    accuracy: Share
+    gains_pct: NonNegativeFloat
+    """Sum of the moves in the predicted direction."""
+    losses_pct: NonNegativeFloat
+    """Sum of the moves against it."""
+    profit_factor: NonNegativeFloat | None = None
+    """Gains over losses; null without losses."""
+    mean_confidence: Share
+    """Equals `accuracy` if the model is calibrated."""
+    brier: Share
+    """Mean of (confidence - outcome)^2, with an outcome of 1 or 0."""

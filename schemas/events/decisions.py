@@ -149,7 +149,7 @@ class QuestionScreened(Event, frozen=True, kw_only=True):
 
 
 class RegimeAssessed(Event, frozen=True, kw_only=True):
-    """The market regime of an instrument changed."""
+    """The market regime of an instrument changed. No agent emits it: outcomes carry their regime themselves."""
 
     instrument: Name
     regime: Regime

@@ -7,12 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.agent import NEVER
-from quorum.agents.outcomes import MAX_HORIZON_NS, Outcomes
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
-from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.agents.outcomes.agent import MAX_HORIZON_NS, Outcomes
+from quorum.agents.pipeline import Desk
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
+from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.agents.answers import no_verdict, verdict, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book
+from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, quote, trade
 from tests.agents.scene import Scene, all_of, only
 
 MINUTE_MS = NS_PER_MIN // NS_PER_MS
@@ -151,3 +152,54 @@ def test_each_prediction_is_measured_at_the_first_boundary_after_its_horizon(hor
             assert due % every == 0
             assert outcome.horizon_ms == (due - at(11)) // NS_PER_MS
     assert outcomes_of(scene).state.due == NEVER
+
+
+@pytest.mark.parametrize("action", ["BUY", "SELL"])
+@pytest.mark.parametrize(
+    ("market", "rise", "fall"),
+    [
+        pytest.param([bar(12, 101.0, 105.0, 97.0)], 5, 3, id="a bar that begins with the prediction"),
+        pytest.param([bar(11.5, 101.0, 105.0, 97.0)], 1, 0, id="a bar that began before it"),
+        pytest.param([bar(12, 99.0), bar(15, 102.0, 150.0, 50.0, interval_s=300)], 2, 1, id="a longer bar"),
+        pytest.param([trade(10.5, 150.0, 1, observed_at=at(12))], 0, 0, id="an older trade that arrives late"),
+        pytest.param([trade(12, 104.0, 1), quote(13, 97.0, 99.0, 1)], 4, 2, id="a trade and a midpoint"),
+        pytest.param([bar(13, 500.0, key=ETH)], 0, 0, id="another instrument"),
+    ],
+)
+def test_excursions_count_only_prices_after_the_prediction(
+    action: str, market: list[Event], rise: float, fall: float
+) -> None:
+    scene, request = asked_scene(models=2)
+    scene.send(bar(10, 100.0, 200.0, 10.0), verdict(request, action, 11, horizon_ms=MINUTE_MS), *market)
+    scene.desk.restore(scene.snapshot())
+    outcome = only(OutcomeMeasured, scene.send(bar(19, 100.0), clock(20)))
+    assert (outcome.best_pct, outcome.worst_pct) == pytest.approx((rise, -fall) if action == "BUY" else (fall, -rise))
+    assert (outcome.timeframe, outcome.regime) == ("5m", "calm")
+
+
+@pytest.mark.parametrize(("detailed", "best_pct"), [(True, 25.0), (False, None)])
+def test_excursions_follow_their_instrument_but_not_across_a_gap(detailed: bool, best_pct: float | None) -> None:
+    scene, request = asked_scene(models=2)
+    scene.send(verdict(request, "BUY", 11, horizon_ms=MINUTE_MS))
+    other = Desk(make_book([ETH, BTC], outcomes={"detailed": detailed}))
+    other.restore(scene.snapshot())
+    other.apply(bar(13, 100.0, 125.0))
+    scene.desk.restore(other.snapshot())
+    assert only(OutcomeMeasured, scene.desk.apply(clock(20))).best_pct == best_pct
+
+
+def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.agents.outcomes.scorecards.MAX_AT_ONCE", 1)
+    scene, request = asked_scene(models=2)
+    week, cards = 7 * 1440, []
+    for minute, model, price in (
+        (11, "a", 150),
+        (21, "a", 120),
+        (31, "b", 130),
+        (week + 1, "c", 1),
+        (week + 11, "c", 1),
+    ):
+        answer = verdict(request, "BUY", minute, id=f"v{minute}", model=model, confidence=0.75, horizon_ms=1)
+        emitted = scene.send(answer, bar(minute + 2, price), clock(minute + 9))
+        cards.append([(e.model, e.accuracy, e.profit_factor, e.brier) for e in all_of(PredictionsScored, emitted)])
+    assert cards == [[], [], [], [("a", 0.5, pytest.approx(50 / 20), 0.3125)], [("b", 1.0, None, 0.0625)]]

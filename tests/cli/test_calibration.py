@@ -63,3 +63,12 @@ def test_calibration_reports_a_run_without_outcomes(root: Path, tmp_path: Path) 
 def test_rejects_a_folder_that_is_not_a_run(tmp_path: Path) -> None:
     with pytest.raises(ArchiveError, match="not a valid book"):
         run(tmp_path)
+
+
+def test_the_scorecard_is_split_on_request_and_counts_a_repeated_run_once(root: Path) -> None:
+    by = ("--by", "regime", "--by", "instrument")
+    once, twice = (msgspec.json.decode(run(*roots, *by, "--json"))[0] for roots in ([root], [root, root]))
+    assert once["group"] == {"regime": "unknown", "instrument": BTC}
+    assert once["accuracy"]["mean_best_pct"] is None
+    assert twice["accuracy"]["low"] == once["accuracy"]["low"]
+    assert BTC in run(root, *by)

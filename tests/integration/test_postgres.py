@@ -26,6 +26,7 @@ from typer.testing import CliRunner
 from quorum.cli.main import app
 from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.settings import Kafka
@@ -231,6 +232,15 @@ def test_columns_accuracy_and_documented_queries_agree_with_the_log(dsn: str) ->
 
     examples = re.findall(r"```sql\n(.*?)```", (ROOT / "docs" / "postgres.md").read_text(), re.DOTALL)
     assert [bool(query(dsn, example)) for example in examples] == [True] * 3
+
+
+def test_the_scorecard_groups_outcomes_by_regime(dsn: str) -> None:
+    won = replace(next(RunDir(RUN).events("portfolio", OutcomeMeasured)), action="SELL", return_pct=-3.0, correct=True)
+    calm = replace(won, id="calm", regime="calm", best_pct=4.0)
+    with connect(dsn) as connection, (tables := Tables(connection, "live", "")).transaction():
+        tables.insert([won, calm, replace(calm, id="lost", return_pct=2.0, correct=False, best_pct=0.0)])
+    rows = query(dsn, "SELECT regime, accuracy, profit_factor, mean_best_pct FROM ml.scorecard ORDER BY regime")
+    assert rows == [("calm", 0.5, 1.5, 2.0), (None, 1.0, None, None)]
 
 
 def test_hostile_events_do_not_hold_up_the_others(dsn: str) -> None:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.replay.measures.calibration import calibration_of, calibrations
-from quorum.replay.measures.decisions import complete, read_calibrations, read_models, read_signals
+from quorum.replay.measures.decisions import complete, read_models, read_signals
 from quorum.replay.rundir import RunDir
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import QuestionScreened
@@ -122,7 +122,7 @@ def test_screen_savings_use_the_mean_cost_of_the_spared_models(
     costs: dict[str, list[str]], saved: Decimal | None, tmp_path: Path
 ) -> None:
     run = screened_run(tmp_path, costs)
-    measured = read_calibrations(run)
+    measured = calibrations(run.events("portfolio", OutcomeMeasured))
     questions = complete(read_signals(run).questions, read_models(run, measured), measured)
     assert (questions.screened, questions.calls_saved) == (3, {"large": 3, "small": 3})
     assert questions.usd_saved == saved

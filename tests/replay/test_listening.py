@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 import pytest
 
 from quorum.agents.agent import Handler
-from quorum.agents.outcomes import Outcomes
+from quorum.agents.outcomes.agent import Outcomes
 from quorum.agents.pipeline import Desk
 from quorum.replay.log import MemoryLog
 from quorum.schemas.base import Event

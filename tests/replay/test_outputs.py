@@ -7,10 +7,10 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
+from quorum.replay.measures.calibration import calibrations
 from quorum.replay.measures.decisions import (
     LISTED,
     read_alerts,
-    read_calibrations,
     read_commands,
     read_models,
     read_rulings,
@@ -20,6 +20,7 @@ from quorum.replay.report.outputs import finish
 from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.operations import AlertRaised
 from tests.replay.fake_run import START, FakeRun, book_of
@@ -122,7 +123,11 @@ def test_lists_are_truncated_but_counts_are_complete(tmp_path: Path) -> None:
 
 def test_decisions_are_counted_by_reason(root: Path) -> None:
     run = RunDir(root)
-    signals, rulings, models = read_signals(run), read_rulings(run), read_models(run, read_calibrations(run))
+    signals, rulings, models = (
+        read_signals(run),
+        read_rulings(run),
+        read_models(run, calibrations(run.events("portfolio", OutcomeMeasured))),
+    )
     assert signals.texts.vetted == sum(b"NewsVetted" in line for line in lines(root, "signals"))
     assert signals.texts.discarded == {"duplicate": 5}
     assert signals.texts.flagged == {"no_price_move": 5}
@@ -139,7 +144,7 @@ def test_decisions_are_counted_by_reason(root: Path) -> None:
 
 def test_a_models_verdicts_failures_and_costs_add_up(root: Path) -> None:
     run = RunDir(root)
-    vader = read_models(run, read_calibrations(run))["vader"]
+    vader = read_models(run, calibrations(run.events("portfolio", OutcomeMeasured)))["vader"]
     assert vader.verdicts + sum(vader.failed.values()) == 2 * (20 * 24 // 6)
     assert sum(vader.actions.values()) == vader.verdicts
     assert vader.predictions == vader.actions["BUY"] + vader.actions["SELL"]

@@ -62,7 +62,7 @@ NUMBERS = {
         EquityMarked.gross_exposure PositionAdjusted.price""",
     "above zero": """
         BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
-        VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms
+        VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
         TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
@@ -70,16 +70,18 @@ NUMBERS = {
         TweetPosted.followers TweetPosted.retweets SentimentMeasured.tweets SentimentMeasured.news
         VerdictGiven.prompt_tokens VerdictGiven.reply_tokens VerdictGiven.latency_ms VerdictFailed.latency_ms
         VerdictFailed.prompt_tokens VerdictFailed.reply_tokens ModelCallEnded.prompt_tokens ModelCallEnded.reply_tokens
-        ModelCallEnded.latency_ms
+        ModelCallEnded.latency_ms OutcomeMeasured.best_pct
+        PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
         ConsensusReached.agree ConsensusReached.of RegimeAssessed.volatility PricePart.atr PricePart.volatility
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
         JournalProcessed.bars_needed SoftwareChanged.part""",
-    "not positive": "PricePart.drawdown",
+    "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
     "0 to 1": """
         LessonProposed.p_value
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         TradeProposed.confidence
         Vote.confidence QuestionScreened.confidence TradeProposed.conviction OutcomeMeasured.confidence
+        PredictionsScored.accuracy PredictionsScored.mean_confidence PredictionsScored.brier
         SentimentMeasured.positive_share Neighbour.similarity Neighbour.weight TradesRecalled.win_rate
         SentimentMeasured.negative_share""",
     "-1 to 1": """
@@ -96,7 +98,7 @@ NUMBERS = {
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         TradeApproved.closes_at
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
-        PositionPredicted.expires_at""",
+        PredictionsScored.since PredictionsScored.until PositionPredicted.expires_at""",
     "any": """
         Sample.mean_pct Sample.others_mean_pct
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct

@@ -12,9 +12,9 @@ import { accuracyCard, calibrationCard, interval, intervalBar } from "./models-c
 const LIVE_MAX_AGE_MS = 5000;
 const VERDICTS = { better: ["better", "good"], worse: ["worse", "bad"], unclear: ["no clear difference"] };
 
-export async function modelsPage({ book, symbol, timeframe, model }) {
+export async function modelsPage({ book, symbol, timeframe, regime, model }) {
   if (!book) return heading("Models", "No book is running.");
-  const filter = { symbol, timeframe };
+  const filter = { symbol, timeframe, regime };
   const scores = await recent(bookPath(book, "models"), filter, isLive(book) ? LIVE_MAX_AGE_MS : undefined);
   const { models, options, notes } = scores;
   const measured = models.filter((each) => each.accuracy);
@@ -26,6 +26,7 @@ export async function modelsPage({ book, symbol, timeframe, model }) {
       bookPicker("Book", bookChoices([...server.live, ...server.runs])),
       select("Symbol", [["", "All"], ...options.symbols], symbol, (value) => adjust({ symbol: value })),
       select("Timeframe", [["", "All"], ...options.timeframes], timeframe, (value) => adjust({ timeframe: value })),
+      select("Regime", [["", "All"], ...options.regimes], regime, (value) => adjust({ regime: value })),
       download("Export CSV", "models.csv"),
       download("Export JSON", "models"),
     ),
@@ -47,6 +48,9 @@ function accuracyTable(models, chosen) {
     "95 % interval": ({ accuracy }) => [intervalBar(accuracy), interval(accuracy)],
     "Base rate": ({ accuracy }) => format.share(accuracy.base_rate),
     "Against guessing": ({ accuracy }) => badge(...VERDICTS[accuracy.versus_base]),
+    "Profit factor": ({ accuracy }) => accuracy.profit_factor?.toFixed(2) ?? "–",
+    "Mean best / worst": ({ accuracy: { mean_best_pct: best, mean_worst_pct: worst } }) =>
+      best == null ? "–" : `${best.toFixed(2)} / ${worst.toFixed(2)} %`,
     Predictions: ({ accuracy }) => format.count(accuracy.predictions),
     "Effective size": ({ accuracy }) => format.count(accuracy.effective_predictions),
   });

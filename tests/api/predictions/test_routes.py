@@ -16,9 +16,11 @@ from websockets.exceptions import ConnectionClosedError
 from websockets.sync.client import ClientConnection, connect
 
 from quorum.api.predictions.feed import Feed
-from quorum.replay.measures.decisions import read_calibrations, read_models, read_signals
+from quorum.replay.measures.calibration import calibrations
+from quorum.replay.measures.decisions import read_models, read_signals
 from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from tests.api.serving import Server, serving
 from tests.patience import PATIENCE_S
@@ -42,7 +44,7 @@ def stream(server: Server, symbol: str) -> ClientConnection:
 
 def test_the_figures_equal_those_of_the_report(client: httpx2.Client, book: str, run: Path) -> None:
     *models, vote = get(client, f"/api/v1/books/{book}/models")["models"]
-    measured = read_calibrations(RunDir(run))
+    measured = calibrations(RunDir(run).events("portfolio", OutcomeMeasured))
     records = msgspec.to_builtins(read_models(RunDir(run), measured))
     assert [each["model"] for each in models] == list(records) == ["textblob", "trend", "vader"]
     for each in models:
@@ -80,7 +82,7 @@ def test_the_pages_of_the_history_have_every_vote_once(client: httpx2.Client, ru
     logged: list[Any] = list(RunDir(run).events("signals", ConsensusReached, ConsensusFailed))
     assert [vote["event"] for vote in reversed(votes)] == [event.id for event in logged]
     hits = sum(vote["outcome"]["correct"] for vote in votes if vote["outcome"])
-    assert hits == read_calibrations(RunDir(run))["consensus"].hits
+    assert hits == calibrations(RunDir(run).events("portfolio", OutcomeMeasured))["consensus"].hits
     assert all(answer["reasoning"] for vote in votes[1:] for answer in vote["answers"])
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from msgspec.structs import replace
 
 from quorum.api.predictions.columns import columns_of
 from quorum.api.predictions.export import scores_csv
@@ -103,3 +104,12 @@ def test_a_book_without_models_says_so() -> None:
 def test_the_export_has_no_formulas(name: str) -> None:
     table = scores_csv(scored(bought(0, instrument=name, model=name), symbol=name))
     assert {row[key][0] for row in csv.DictReader(table.splitlines()) for key in ("model", "symbol")} == {"'"}
+
+
+def test_a_regime_selects_its_outcomes() -> None:
+    calm = [replace(bought(hour, move), regime="calm", best_pct=best) for hour, move, best in ((0, 3, 4), (1, -2, 1))]
+    scores = scored(*calm, bought(2, -50), regime="calm")
+    found = scores.models[0].accuracy
+    assert found
+    assert (found.predictions, found.profit_factor, found.mean_return_pct, found.mean_best_pct) == (2, 1.5, 0.5, 2.5)
+    assert scores.options.regimes == ["calm"]

@@ -16,3 +16,4 @@ strategy: {mode: advisory, override_confidence: 0.3, stop_atr: 1.5, target_atr: 
 risk: {order_pct: 40.0, max_order_notional: 9000.0, confidence_threshold: null, log_checks: false}
 breakers: {max_drawdown_pct: 4.0, max_daily_loss_pct: 1.0, max_losing_streak: 3, flash_move_pct: 1.5, cooldown_min: 10}
 venue: {latency_ms: 150}
+outcomes: {detailed: false}

@@ -16,18 +16,24 @@ import msgspec
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, Moves, State
 from quorum.agents.features import Features
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.frame import Floats, Frame, Ints
+from quorum.agents.outcomes.excursions import Excursions
+from quorum.agents.outcomes.scorecards import TIMEFRAMES, Scorecards, timeframe_index
+from quorum.agents.rules.regime import REGIMES, regime_index
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import Action, VerdictGiven
+from quorum.schemas.fields import Regime
 
 MAX_HORIZON_NS = 7 * NS_PER_DAY
 """Maximum horizon. Predictions for longer are measured after this time."""
 MAX_DEFERRED = 65_536
 """Maximum number of deferred batches of observations. Beyond it, all are applied to the state."""
+MAX_DEFERRED_ROWS = 1_000_000
+"""Maximum number of rows of market data, of 88 bytes each, that are kept for deferred observations."""
 
 
 class Prediction(msgspec.Struct, kw_only=True, order=True):
@@ -44,6 +50,10 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     made_at: int
     price: float
     """Price of the instrument when the prediction became known."""
+    regime: Regime | None = None
+    """None unless `outcomes.detailed` has been set ever since the prediction."""
+    extremes: tuple[float, float] | None = None
+    """Highest and lowest price since the prediction, as of the last snapshot. `Excursions` has the current ones."""
 
 
 class Observation(NamedTuple):
@@ -53,6 +63,10 @@ class Observation(NamedTuple):
     prices: Floats
     seen_at: Ints
     """Time at which each instrument's last market event was observed."""
+    regime: int
+    """Regime of the event's instrument, as an index into REGIMES. It is only read for detailed predictions."""
+    position: int
+    """Number of rows of market data before the event, as `Excursions` counts them."""
 
 
 class OutcomesState(State, kw_only=True):
@@ -62,6 +76,7 @@ class OutcomesState(State, kw_only=True):
     """Open predictions as a heap: the next one to measure is first."""
     noted: int = 0
     """Number of predictions so far."""
+    scorecards: Scorecards = msgspec.field(default_factory=Scorecards)
 
 
 class Outcomes(Agent[OutcomesState]):
@@ -76,6 +91,9 @@ class Outcomes(Agent[OutcomesState]):
         self._deferred: list[Iterable[Observation]] = []
         self._every = book.analysts.every_min * NS_PER_MIN
         self._bias_ns = book.strategy.bias_ttl_min * NS_PER_MIN
+        self._period_ns = book.outcomes.scorecard_days * NS_PER_DAY
+        self.is_detailed = book.outcomes.detailed and bool(book.asked)
+        self.excursions = Excursions(len(book.instruments))
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for predictions, and for the clock that ends their horizons."""
@@ -87,15 +105,27 @@ class Outcomes(Agent[OutcomesState]):
 
     def on_verdict_given(self, event: VerdictGiven) -> Iterable[Event]:
         """Record a model's prediction, even a late one. Without a horizon of its own, it gets that of the vote."""
-        return self._observe(event) if event.action != "HOLD" else ()
+        return self._observe(event, event.instrument) if event.action != "HOLD" else ()
 
     def on_consensus_reached(self, event: ConsensusReached) -> Iterable[Event]:
         """Record the vote's prediction, whose horizon is the time for which the vote remains the bias."""
-        return self._observe(event) if event.action != "HOLD" else ()
+        return self._observe(event, event.instrument) if event.action != "HOLD" else ()
 
     def on_clock_ticked(self, event: ClockTicked) -> Iterable[Event]:
         """Measure predictions whose horizon has ended. Postpone one if its instrument has not traded since."""
         return self._observe(event) if self._deferred or event.observed_at >= self.state.due else ()
+
+    def pass_rows(self, frame: Frame, lo: int, hi: int) -> None:
+        """Take note of rows [lo, hi), which have just been applied, and let go of earlier frames."""
+        excursions, before = self.excursions, self.excursions.queued
+        if lo == hi or not excursions.queue(frame, lo, hi):
+            return
+        if self._deferred:  # their outcomes are not emitted, so only the rows of predictions that stay open matter
+            excursions.drop_before(frame.observed_at.item(lo) - MAX_HORIZON_NS - self._every)
+            if before - excursions.read <= MAX_DEFERRED_ROWS:
+                return
+            self._catch_up()
+        excursions.read_to(before)
 
     def defer(self, observations: Iterable[Observation]) -> None:
         """Defer observations until the state is needed. Nothing is measured in the meantime.
@@ -114,6 +144,10 @@ class Outcomes(Agent[OutcomesState]):
     def snapshot(self) -> bytes:
         """Encode the state, with predictions in the order in which they will be measured."""
         self._catch_up()
+        self.excursions.read_to(self.excursions.queued)
+        for prediction in self.state.open:
+            if prediction.regime:
+                prediction.extremes = self.excursions.range_of(prediction.number)
         self.state.open.sort()  # still a heap, and independent of the order of insertion
         return super().snapshot()
 
@@ -125,23 +159,33 @@ class Outcomes(Agent[OutcomesState]):
 
     def _restored(self) -> None:
         self._deferred.clear()
+        self.excursions = Excursions(len(self.book.instruments))
+        for prediction in self.state.open:
+            if self.is_detailed and prediction.extremes:
+                self.excursions.track(prediction.number, prediction.index, prediction.made_at, *prediction.extremes)
+            else:
+                prediction.regime = prediction.extremes = None
 
-    def _observe(self, event: Event) -> Iterable[Event]:
-        market = self._features.state
-        observation = Observation(event, market.rows[:, f.PRICE], market.seen[:, f.SEEN_AT])
+    def _observe(self, event: Event, instrument: str = "") -> Iterable[Event]:
+        rows, seen_at = self._features.state.rows, self._features.state.seen[:, f.SEEN_AT]
+        prices, position = rows[:, f.PRICE], self.excursions.queued
+        index = self.index_of.get(instrument) if self.is_detailed else None
+        regime = 0 if index is None else regime_index(rows, index)
         if not self._deferred:
-            return self._record(observation)
-        self.defer((Observation(event, observation.prices.copy(), observation.seen_at.copy()),))
+            return self._record(Observation(event, prices, seen_at, regime, position))
+        self.defer((Observation(event, prices.copy(), seen_at.copy(), regime, position),))
         return ()
 
     def _record(self, observation: Observation) -> list[Event]:
-        """Apply an observation to the state, and return the outcomes that it measures."""
+        """Apply an observation to the state, and return the outcomes and scorecards that are due."""
         event = observation.event
+        self.excursions.read_to(observation.position)
         if type(event) is ClockTicked:
-            return [
-                self._measure(event, prediction, observation.prices)
-                for prediction in self._over(event.observed_at, observation)
-            ]
+            over, scorecards = self._over(event.observed_at, observation), self.state.scorecards
+            emitted: list[Event] = [self._measure(event, prediction, observation.prices) for prediction in over]
+            if over and scorecards.due <= event.observed_at:
+                emitted += [self.derive(draft, event) for draft in scorecards.close(event.observed_at)]
+            return emitted
         if type(event) is ConsensusReached:
             self._note(event, "consensus", self._bias_ns, observation)
         elif type(event) is VerdictGiven:
@@ -167,6 +211,9 @@ class Outcomes(Agent[OutcomesState]):
             made_at=event.observed_at,
             price=observation.prices.item(index),
         )
+        if self.is_detailed:
+            prediction.regime = REGIMES[observation.regime]
+            self.excursions.track(prediction.number, index, prediction.made_at, prediction.price, prediction.price)
         heappush(state.open, prediction)
         state.noted += 1
         state.due = state.open[0].until
@@ -189,7 +236,9 @@ class Outcomes(Agent[OutcomesState]):
     def _measure(self, cause: ClockTicked, prediction: Prediction, prices: Floats) -> OutcomeMeasured:
         key = self.book.instruments[prediction.index].id
         now = prices.item(prediction.index)
-        measured = OutcomeMeasured(
+        horizon_ms = (cause.observed_at - prediction.made_at) // NS_PER_MS
+        best, worst = self._excursion(prediction, now) if prediction.regime else (None, None)
+        draft = OutcomeMeasured(
             id="",
             key=key,
             occurred_at=0,
@@ -199,11 +248,26 @@ class Outcomes(Agent[OutcomesState]):
             model=prediction.model,
             action=prediction.action,
             confidence=prediction.confidence,
-            horizon_ms=(cause.observed_at - prediction.made_at) // NS_PER_MS,
+            horizon_ms=horizon_ms,
             return_pct=100.0 * (now / prediction.price - 1.0),
             correct=now > prediction.price if prediction.action == "BUY" else now < prediction.price,
+            best_pct=best,
+            worst_pct=worst,
+            timeframe=TIMEFRAMES[timeframe_index(horizon_ms)] if prediction.regime else None,
+            regime=prediction.regime,
         )
-        return self.derive(measured, cause)
+        measured = self.derive(draft, cause)
+        self.state.scorecards.add(measured, self._period_ns)
+        return measured
+
+    def _excursion(self, prediction: Prediction, price: float) -> tuple[float, float]:
+        """Stop tracking a prediction that ends at `price`. Return its best and worst excursion, in percent."""
+        high, low = self.excursions.range_of(prediction.number)
+        self.excursions.release(prediction.number)
+        high, low = max(high, price) / prediction.price, min(low, price) / prediction.price
+        if prediction.action == "BUY":
+            return 100.0 * (high - 1.0), 100.0 * (low - 1.0)
+        return 100.0 * (1.0 - low), 100.0 * (1.0 - high)
 
     def _boundary(self, time: int) -> int:
         """Return the first boundary of the asking interval at or after a time."""

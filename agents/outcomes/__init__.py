@@ -1,0 +1,1 @@
+"""Measures how predictions turned out. See docs/outcomes.md."""

@@ -1,0 +1,83 @@
+"""Check excursions on a year of real bars, and measure what detailed outcomes cost: `python -m benchmarks.outcomes`.
+
+Needs the recordings in ../shared/data.
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections import Counter
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import numpy as np
+import pyarrow.parquet as pq
+
+from benchmarks.market import COLUMNS
+from benchmarks.quorum_ema import INSTRUMENT, archived
+from quorum.replay.measures.outcomes.scorecard import HEADINGS, scorecard
+from quorum.replay.run import Run
+from quorum.replay.rundir import RunDir
+from quorum.replay.settings import Settings
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.events.accounting import OutcomeMeasured
+from tests.replay.excursions import naive_excursion
+
+BARS = Path(__file__).parents[2] / "shared" / "data" / "bars" / "bitfinex_btcusd_1m_2018.parquet"
+TIMED_DAYS = 30
+
+
+def book_of(*, detailed: bool) -> Book:
+    """Return a book that asks the three built-in voters every 15 minutes."""
+    names = ("vader", "textblob", "trend")
+    return parse_book(
+        {
+            "name": "outcomes",
+            "instruments": [{"id": INSTRUMENT}],
+            "features": {"ema_fast": 400, "ema_slow": 1000},
+            "models": {name: {"kind": name} for name in names},
+            "analysts": {"models": names},
+            "consensus": {"agree": 2, "fallback": "trend"},
+            "outcomes": {"detailed": detailed},
+        }
+    )
+
+
+def _cpu_s(settings: Settings, *, detailed: bool) -> float:
+    began = time.process_time()
+    Run(book_of(detailed=detailed), settings).run(lambda _: None)
+    return time.process_time() - began
+
+
+def _main() -> None:
+    parser = argparse.ArgumentParser(description="Check excursions on real bars, and measure their cost.")
+    parser.add_argument("--laps", type=int, default=7, help="timed replays of each kind; the fastest counts")
+    laps, table = parser.parse_args().laps, pq.read_table(BARS)
+    opened_at = table["ts"].cast("int64").to_numpy() * NS_PER_MS
+    bars = np.column_stack([table[name].to_numpy() for name in ("high", "low", "close")])
+    with TemporaryDirectory() as made:
+        folder = Path(made)
+        pq.write_table(table.set_column(0, COLUMNS[0], [opened_at]), folder / "bars.parquet")
+        archive, closed_at = archived(folder / "bars.parquet"), opened_at + NS_PER_MIN
+        _cpu_s(Settings(archive=archive, out=folder / "year", report=False), detailed=True)
+        outcomes = list(RunDir(folder / "year").events("portfolio", OutcomeMeasured))
+        equal = Counter((each.best_pct, each.worst_pct) == naive_excursion(each, closed_at, bars) for each in outcomes)
+        print(f"{equal[True]:,} outcomes equal the naive recomputation, {equal[False]:,} differ")
+        for cells in (("model", "regime", *HEADINGS), *(row.cells() for row in scorecard(outcomes, ["regime"]))):
+            print(" | ".join(cells))
+        end_ns = int(opened_at[0]) + TIMED_DAYS * NS_PER_DAY
+        runs = [Settings(archive=archive, out=folder / str(n), end_ns=end_ns, report=False) for n in range(2 * laps)]
+        times = [_cpu_s(settings, detailed=bool(n % 2)) for n, settings in enumerate(runs)]
+    plain, detailed = min(times[::2]), min(times[1::2])
+    print(
+        f"{TIMED_DAYS} days: {plain:.3f} s of CPU without details, {detailed:.3f} s with ({detailed / plain - 1:+.1%})"
+    )
+    if equal[False]:
+        raise SystemExit("excursions differ from the naive recomputation")
+
+
+if __name__ == "__main__":
+    _main()

@@ -1,0 +1,1 @@
+"""Tables of how predictions turned out, with intervals. See docs/outcomes.md."""

@@ -1,0 +1,94 @@
+"""Excursions and scorecards of whole replays: against plain recomputation, and in bulk against one by one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorum.agents.outcomes import agent
+from quorum.agents.pipeline import Desk
+from quorum.connectors.query.database import run_database
+from quorum.replay.cassette.gateway import ReplayGateway
+from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.engine import Engine
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.log import MemoryLog
+from quorum.replay.measures.outcomes.scorecard import scorecard
+from quorum.replay.rundir import RunDir
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
+from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
+from tests.replay.excursions import naive_excursion
+from tests.replay.folding import Decisions, compare, record, recorded_answers_of
+from tests.replay.market import IDS, START, engine_of
+from tests.replay.test_questions import asking, quiet
+
+BOOK = asking(
+    instruments=2,
+    features=FeatureSettings(ema_fast=5, ema_slow=12, regime_bars=1000),
+    outcomes=OutcomeSettings(detailed=True, scorecard_days=1),
+)
+MARKET = quiet(1, 600, 2)
+MARKET.number += NS_PER_DAY - 450 * NS_PER_MIN
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return record(tmp_path_factory.mktemp("run"), BOOK, MARKET)
+
+
+def test_excursions_equal_a_naive_recomputation(run: Path) -> None:
+    outcomes = list(RunDir(run).events("portfolio", OutcomeMeasured))
+    assert {outcome.regime for outcome in outcomes} == {"calm", "trending", "turbulent"}
+    for outcome in outcomes:
+        own = MARKET.instrument == IDS.index(outcome.instrument)
+        expected = naive_excursion(outcome, MARKET.number[own] + NS_PER_MIN, MARKET.values[own, 1:4])
+        assert (outcome.best_pct, outcome.worst_pct) == expected
+
+
+def test_the_published_scorecards_equal_the_table_and_sql(run: Path) -> None:
+    midnight, by = START + NS_PER_DAY, ("instrument", "timeframe", "regime")
+    outcomes = [each for each in RunDir(run).events("portfolio", OutcomeMeasured) if each.observed_at <= midnight]
+    rows = {(row.model, *row.group.values()): row for row in scorecard(outcomes, by)}
+    cards = list(RunDir(run).events("portfolio", PredictionsScored))
+    assert len(cards) == len(rows) > 8
+    for card in cards:
+        row = rows[card.model, card.instrument, card.timeframe, card.regime]
+        hit, stated = row.accuracy, row.calibration
+        assert (card.until, card.predictions) == (midnight, hit.predictions)
+        expected = hit.rate, hit.profit_factor, stated.mean_confidence, stated.brier
+        assert (card.accuracy, card.profit_factor, card.mean_confidence, card.brier) == pytest.approx(
+            expected, abs=1e-6
+        )
+    with run_database(run) as database:
+        [(counted,)] = database.run("select sum(predictions) from predictions_scored").rows()
+    assert counted == len(outcomes)
+
+
+def test_frames_of_one_row_give_the_same_outcomes(run: Path) -> None:
+    log = MemoryLog()
+    list(engine_of(BOOK, log).run(MARKET.frames(1)))
+    assert [line.strip() for line in log.lines["portfolio"]] == (run / "log/portfolio.jsonl").read_bytes().splitlines()
+
+
+def test_recorded_answers_leave_the_same_state_at_every_checkpoint(run: Path) -> None:
+    assert compare(BOOK, run, MARKET, batch_rows=97, resume=4).applied > 50
+
+
+@pytest.mark.parametrize(("limit", "value"), [("MAX_HORIZON_NS", 20 * NS_PER_MIN), ("MAX_DEFERRED_ROWS", 60)])
+def test_deferred_observations_keep_few_rows_and_lose_nothing(
+    run: Path, monkeypatch: pytest.MonkeyPatch, limit: str, value: int
+) -> None:
+    monkeypatch.setattr(agent, limit, value)
+    saved = []
+    for answers in (None, recorded_answers_of(run, BOOK)):
+        gateway, desk = ReplayGateway(BOOK, RecordedVerdicts.load(run), {}), Desk(BOOK)
+        engine = Engine(desk, SimulatedExchange(BOOK), gateway, Decisions(), answers)
+        for number, _ in enumerate(engine.run(MARKET.frames(7)), 1):
+            assert desk.outcomes.excursions.queued - desk.outcomes.excursions.read < 70
+            if number == 150:
+                saved.append(desk.snapshot())
+                assert desk.outcomes.state.open
+    assert engine.applied > 50
+    assert saved[0] == saved[1]

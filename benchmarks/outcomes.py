@@ -27,7 +27,7 @@ from quorum.schemas.events.accounting import OutcomeMeasured
 from tests.replay.excursions import naive_excursion
 
 BARS = Path(__file__).parents[2] / "shared" / "data" / "bars" / "bitfinex_btcusd_1m_2018.parquet"
-TIMED_DAYS = 30
+TIMED_DAYS = 10
 
 
 def book_of(*, detailed: bool) -> Book:
@@ -56,19 +56,19 @@ def _main() -> None:
     parser = argparse.ArgumentParser(description="Check excursions on real bars, and measure their cost.")
     parser.add_argument("--laps", type=int, default=7, help="timed replays of each kind; the fastest counts")
     laps, table = parser.parse_args().laps, pq.read_table(BARS)
-    opened_at = table["ts"].cast("int64").to_numpy() * NS_PER_MS
+    closed_at = table["ts"].cast("int64").to_numpy() * NS_PER_MS + NS_PER_MIN
     bars = np.column_stack([table[name].to_numpy() for name in ("high", "low", "close")])
     with TemporaryDirectory() as made:
         folder = Path(made)
-        pq.write_table(table.set_column(0, COLUMNS[0], [opened_at]), folder / "bars.parquet")
-        archive, closed_at = archived(folder / "bars.parquet"), opened_at + NS_PER_MIN
+        pq.write_table(table.set_column(0, COLUMNS[0], [closed_at]), folder / "bars.parquet")
+        archive = archived(folder / "bars.parquet")
         _cpu_s(Settings(archive=archive, out=folder / "year", report=False), detailed=True)
         outcomes = list(RunDir(folder / "year").events("portfolio", OutcomeMeasured))
         equal = Counter((each.best_pct, each.worst_pct) == naive_excursion(each, closed_at, bars) for each in outcomes)
         print(f"{equal[True]:,} outcomes equal the naive recomputation, {equal[False]:,} differ")
         for cells in (("model", "regime", *HEADINGS), *(row.cells() for row in scorecard(outcomes, ["regime"]))):
             print(" | ".join(cells))
-        end_ns = int(opened_at[0]) + TIMED_DAYS * NS_PER_DAY
+        end_ns = int(closed_at[0]) + TIMED_DAYS * NS_PER_DAY
         runs = [Settings(archive=archive, out=folder / str(n), end_ns=end_ns, report=False) for n in range(2 * laps)]
         times = [_cpu_s(settings, detailed=bool(n % 2)) for n, settings in enumerate(runs)]
     plain, detailed = min(times[::2]), min(times[1::2])

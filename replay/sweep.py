@@ -41,7 +41,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
-from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
@@ -220,7 +220,8 @@ class SharedData:
                     pass
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
-        return log.outcome(setting, book, self._priced)
+        closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))
+        return log.outcome(setting, book, self._priced, closes)
 
     def _recorded_answers(self, book: Book) -> RecordedAnswers | None:
         """Return the recorded questions. They are read once for all books that they apply to."""
@@ -254,7 +255,7 @@ class SweepLog:
 
     def __init__(self) -> None:
         """Create an empty log."""
-        self._marks: list[EquityMarked] = []
+        self._marks: list[EquityMarked | PositionChanged] = []
         self._counts = Counter[type[Event]]()
         self._first_clock = 0
         self._watch, self._settings = TradingWatch(), SettingsWatch()
@@ -268,18 +269,18 @@ class SweepLog:
         self._settings.apply(event)
 
     def derived(self, event: Event) -> None:
-        """Keep an equity mark, or count another derived event."""
-        if type(event) is EquityMarked:
+        """Keep equity marks and positions, and count all derived events but the marks."""
+        if type(event) is EquityMarked or type(event) is PositionChanged:
             self._marks.append(event)
-        else:
+        if type(event) is not EquityMarked:
             self._counts[type(event)] += 1
             self._watch.apply(event)
             self._settings.apply(event)
 
-    def outcome(self, setting: Setting, book: Book, priced: Priced) -> Outcome:
-        """Return the outcome of the run."""
+    def outcome(self, setting: Setting, book: Book, priced: Priced, closes: dict[str, float]) -> Outcome:
+        """Return the outcome of the run, which ended at the prices `closes`."""
         counts = self._counts
-        marks = marks_of(self._marks, book, self._first_clock, priced)
+        marks = marks_of(self._marks, book, self._first_clock, priced, closes)
         start, end = int(marks.times[0]), int(marks.times[-1])
         curve = curve_of(book, priced, marks.times, marks.equity, self._watch.stopped_at(start, end))
         return Outcome(

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
+from decimal import Decimal
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from quorum.agents.frame import Floats, Ints
+from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, subtract
 from quorum.replay.measures.curves import Curve, daily_returns
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 
 
 class Marks(NamedTuple):
@@ -34,19 +36,32 @@ class Priced(NamedTuple):
     last: int
 
 
-def marks_of(marks: Iterable[EquityMarked], book: Book, first_clock: int, priced: Priced) -> Marks:
+def marks_of(
+    events: Iterable[EquityMarked | PositionChanged],
+    book: Book,
+    first_clock: int,
+    priced: Priced,
+    closes: Mapping[str, float],
+) -> Marks:
     """Return the marks of a run from its first price to its last, starting with the book's cash.
 
     If two marks have the same time, the later one counts. The last mark of a run comes up to one interval after the
     last price. It is moved back to the time of that price, so the length of a run does not depend on the interval.
+    If anything was booked after it, the book is valued once more at `closes`, the last prices by instrument.
     """
     start = max(first_clock, priced.first)
-    rows: list[tuple[Any, ...]] = [(start, book.cash, book.cash, 0, 0, 0, 0)]
-    rows += [
-        (m.observed_at, m.equity, m.cash, m.unrealised_pnl, m.realised_pnl, m.fees, m.gross_exposure)
-        for m in marks
-        if m.observed_at > start
-    ]
+    rows: list[tuple[Any, ...]] = [(start, book.cash, book.cash, ZERO, ZERO, ZERO, ZERO)]
+    positions: dict[str, PositionChanged] = {}
+    unmarked = None
+    for e in events:
+        if isinstance(e, PositionChanged):
+            unmarked = positions[e.instrument] = e
+        elif e.observed_at > start:
+            rows.append((e.observed_at, e.equity, e.cash, e.unrealised_pnl, e.realised_pnl, e.fees, e.gross_exposure))
+            unmarked = None
+    if unmarked:
+        at = max(rows[-1][0], priced.last, start + 1)
+        rows.append((at, *_closing(rows[-1], unmarked, _notionals(book, positions, closes))))
     times = np.array([row[0] for row in rows], np.int64)
     is_last = np.append(np.diff(times) > 0, True)
     columns = [np.array([float(row[i]) for row in rows])[is_last] for i in range(1, 7)]
@@ -54,6 +69,25 @@ def marks_of(marks: Iterable[EquityMarked], book: Book, first_clock: int, priced
     if len(times) > 1 and times[-2] < priced.last < times[-1]:
         times[-1] = priced.last
     return Marks(times, *columns)
+
+
+def _notionals(book: Book, positions: Mapping[str, PositionChanged], closes: Mapping[str, float]) -> Iterator[Decimal]:
+    """Yield the signed notional of each position. One without a price is valued at cost."""
+    for instrument in book.instruments:
+        if held := positions.get(instrument.id):
+            price = exact(closes[instrument.id]) if instrument.id in closes else held.average_price
+            yield multiply(held.quantity, multiply(price, instrument.multiplier))
+
+
+def _closing(mark: tuple[Any, ...], last: PositionChanged, notionals: Iterable[Decimal]) -> tuple[Decimal, ...]:
+    """Return the amounts of `Marks` after the last booking. `mark` is the row before it."""
+    _, marked, _, unrealised, realised, fees, _ = mark
+    equity, gross = last.cash, ZERO
+    for notional in notionals:
+        equity, gross = add(equity, notional), add(gross, magnitude(notional))
+    booked = subtract(subtract(last.total_realised_pnl, realised), subtract(last.total_fees, fees))
+    unrealised = add(unrealised, subtract(subtract(equity, marked), booked))
+    return equity, last.cash, unrealised, last.total_realised_pnl, last.total_fees, gross
 
 
 def marks_until(times: Ints, end: int) -> int:

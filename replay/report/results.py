@@ -131,7 +131,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     """
     book, prices, facts, log_mode = run.book(), run.prices(), dict(facts), run.log_mode()
     priced, watch = _priced(prices), TradingWatch.read(run)
-    marks = _read_marks(run, book, priced, facts.pop("started_at", None))
+    marks = _read_marks(run, book, prices, priced, facts.pop("started_at", None))
     start, end = int(marks.times[0]), int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
     reasons = Reasons.read(run, {position.order for position in run.events("portfolio", PositionChanged)})
@@ -210,11 +210,12 @@ def _priced(prices: Prices) -> Priced:
     )
 
 
-def _read_marks(run: RunDir, book: Book, priced: Priced, started_at: object) -> Marks:
+def _read_marks(run: RunDir, book: Book, prices: Prices, priced: Priced, started_at: object) -> Marks:
     first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), started_at)
     if not isinstance(first, int):
         raise ArchiveError(f"{run.root}: {NO_EVENT}")
-    return marks_of(run.events("portfolio", EquityMarked), book, first, priced)
+    closes = {name: float(sampled[-1]) for name, (_, sampled) in prices.items()}
+    return marks_of(run.events("portfolio", EquityMarked, PositionChanged), book, first, priced, closes)
 
 
 def _ledger(book: Book, bookings: list[Fill | Adjustment], reasons: Reasons) -> Ledger:

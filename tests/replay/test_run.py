@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import pyarrow.parquet as pq
 import pytest
 
 from quorum.agents.pipeline import Desk
@@ -24,9 +25,12 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import FileLog, LogMode
 from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.run import Run
+from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
+from quorum.replay.sweep import SharedData, Sources
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
 from tests.replay.archives import BTC, DAY, bar, book, table
 
@@ -266,3 +270,25 @@ def test_an_hourly_book_runs_if_minute_bars_begin_before_hourly_bars(
     features = msgspec.structs.replace(BOOK.features, bar_s=3600)
     result = Run(msgspec.structs.replace(book(BTC), features=features), settings).run(lambda _: None)
     assert result.run["market_events"] == 310
+
+
+def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> None:
+    """The last bar closes on a mark, and the report of its fill takes 150 ms."""
+    marking, archive = msgspec.structs.replace(BOOK, mark_every_min=1), SESSION / "archive"
+    modes: tuple[LogMode, ...] = ("full", "none")
+    _run(tmp_path / "whole")
+    for number, fill in enumerate(list(RunDir(tmp_path / "whole").events("journal", OrderFilled))[:5:2]):
+        out, end_ns = tmp_path / str(number), fill.observed_at + 1
+        logged, unlogged = (
+            Run(marking, Settings(archive=archive, out=out / log, end_ns=end_ns, report=False, log=log)).run(
+                lambda _: None
+            )
+            for log in modes
+        )
+        *_, last = RunDir(out / "full").events("portfolio", EquityMarked, PositionChanged)
+        assert type(last) is PositionChanged
+        swept = SharedData(Sources(archive=archive, end_ns=end_ns), marking).outcome(marking, {})
+        assert logged.end_equity == swept.end_equity == unlogged.end_equity
+        row = pq.read_table(out / "full" / "equity.parquet").to_pylist()[-1]
+        profit = row["unrealised_pnl"] + row["realised_pnl"] - row["fees"]
+        assert profit == pytest.approx(logged.end_equity - logged.start_equity)

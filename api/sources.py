@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Container, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from itertools import count
@@ -64,7 +64,7 @@ class Sources:
                 self.add_run(root)
             elif not any(_runs_in(root, MAX_DEPTH)):
                 raise ArchiveError(f"{root}: contains no run; name the --out folder of `quorum replay`")
-        self.discover()
+        self._add_found(*_new_runs(runs, ()))
 
     def all(self) -> list[Source]:
         """Return the live books by name, then the runs."""
@@ -81,24 +81,26 @@ class Sources:
     def add_run(self, folder: Path) -> Source:
         """Serve a run under the name of its folder. Raises ArchiveError if it is none."""
         folder = folder.resolve()
+        return self._add(folder, RunDir(folder).book().name)
+
+    def _add(self, folder: Path, book: str) -> Source:
         if known := next((each for each in self._runs.values() if each.folder == folder), None):
             return known
         name = folder.parent.name if folder.name == "run" else folder.name
         slug = re.sub(r"[^A-Za-z0-9_.=-]+", "-", name)[:60]
         ids = (f"run:{slug}" if n == 1 else f"run:{slug}-{n}" for n in count(1))
         id = next(each for each in ids if each not in self._runs)
-        self._runs[id] = Source(id=id, kind="run", name=RunDir(folder).book().name, folder=folder)
+        self._runs[id] = Source(id=id, kind="run", name=book, folder=folder)
         return self._runs[id]
 
-    def discover(self) -> None:
-        """Add the runs in the served folders that are new."""
-        self.skipped = []
-        with suppress(OSError):
-            for folder in (each for root in self._roots for each in _runs_in(root, MAX_DEPTH)):
-                try:
-                    self.add_run(folder)
-                except ArchiveError as error:
-                    self.skipped.append(f"A run is not shown: {str(error).replace(str(folder.resolve()), folder.name)}")
+    async def discover(self) -> None:
+        """Add the runs in the served folders that are new. The folders are read in a thread."""
+        self._add_found(*await asyncio.to_thread(_new_runs, self._roots, {each.folder for each in self._runs.values()}))
+
+    def _add_found(self, books: dict[Path, str], skipped: list[str]) -> None:
+        self.skipped = skipped
+        for folder, book in books.items():
+            self._add(folder, book)
 
     def remove(self, id: str) -> None:
         """Stop serving a run."""
@@ -161,6 +163,19 @@ class Sources:
             log.exception("live books are no longer followed")
             reason = error if isinstance(error, KafkaError) else type(error).__name__
             self.problem = f"Live books are no longer updated ({reason}); restart `quorum serve`."
+
+
+def _new_runs(roots: Sequence[Path], known: Container[Path | None]) -> tuple[dict[Path, str], list[str]]:
+    """Return the book's name of each run that is not known, and a sentence for each that cannot be read."""
+    books, skipped = {}, []
+    with suppress(OSError):
+        for folder in (each.resolve() for root in roots for each in _runs_in(root, MAX_DEPTH)):
+            try:
+                if folder not in known:
+                    books[folder] = RunDir(folder).book().name
+            except ArchiveError as error:
+                skipped.append(f"A run is not shown: {str(error).replace(str(folder), folder.name)}")
+    return books, skipped
 
 
 def _runs_in(folder: Path, depth: int) -> Iterator[Path]:

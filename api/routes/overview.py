@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from pathlib import Path
 
@@ -72,12 +73,10 @@ class Books(msgspec.Struct, frozen=True, kw_only=True):
 @router.get("/books", **returns(Books))
 async def list_books(sources: Served) -> Json:
     """List the live books with their current state, and the runs with their results."""
-    sources.discover()
-    live, runs = [], []
+    await sources.discover()
+    live, runs = [], await asyncio.to_thread(_runs, sources.all())
     for source in sources.all():
-        if source.folder:
-            runs.append(Run(id=source.id, name=source.name, summary=_summary(source.folder)))
-        elif health := health_of(sources, source):
+        if health := health_of(sources, source):
             timeline = await sources.open(source.id)
             live.append(LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq)))
     return Json(Books(live=live, runs=runs, problems=_problems(sources, {each.state.book for each in live})))
@@ -107,6 +106,10 @@ def _problems(sources: Sources, shown: set[str]) -> list[str]:
         for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
             problems.append(f"Book {name} is not shown: {follower.unreadable.get(name, 'no desk has started it')}.")
     return problems
+
+
+def _runs(sources: list[Source]) -> list[Run]:
+    return [Run(id=each.id, name=each.name, summary=_summary(each.folder)) for each in sources if each.folder]
 
 
 def _summary(folder: Path) -> RunSummary | None:

@@ -156,3 +156,18 @@ def test_edited_and_unreadable_runs_are_reported_and_block_nothing(run: Path, tm
         assert problem.startswith("A run is not shown: linked/log/secret.jsonl")
         assert CHANGED in get(server.client(), "run:edited", "state")["caveats"]
         assert CHANGED not in get(server.client(), "run:demo", "state")["caveats"]
+
+
+@pytest.mark.parametrize("reader", ["quorum.api.sources._runs_in", "quorum.api.routes.overview.check_plain"])
+def test_the_server_answers_while_the_list_of_books_waits_for_the_disk(
+    client: httpx2.Client, book: str, monkeypatch: pytest.MonkeyPatch, reader: str
+) -> None:
+    answers = []
+
+    def slow(*_: object) -> tuple[()]:
+        answers.append(get(client, book, "state"))
+        return ()
+
+    monkeypatch.setattr(reader, slow)
+    client.get("/api/v1/books").raise_for_status()
+    assert answers

@@ -138,3 +138,9 @@ def test_another_program_can_trade_through_plain_ib_async() -> None:
     engine = engine_of(STOCK)
     with Gateway(engine, Faults(engine)).serve() as url:
         assert asyncio.run(trade(int(url.rpartition(":")[2]))) == [3]
+
+
+@pytest.mark.parametrize(("listed", "lot"), [("0.0001", 1), ("100", 100)])
+def test_a_lot_is_at_least_one_share_though_tws_lists_fractions(listed: str, lot: int) -> None:
+    with ib_rig(replace(STOCK, lot_size=Decimal(listed))) as rig:
+        assert [market.lot_size for market in rig.venue.markets()] == [lot]

@@ -15,12 +15,13 @@ from typing import Any
 
 import pytest
 
-from quorum.connectors.testvenue.metatrader import FUNCTIONS, LOGIN
+from quorum.connectors.testvenue.metatrader import FUNCTIONS, LOGIN, OFFSET_S
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.metatrader import MetaTraderVenue
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import DifferenceFound
 from tests.architecture.tree import ROOT
 from tests.connectors.venues.rig import CFD, Rig, account_at, metatrader_rig
@@ -53,6 +54,23 @@ def test_a_stop_without_its_comment_is_not_taken_for_someone_elses(rig: Rig) -> 
     rig.dialect.labels[2]["comment"] = ""
     world.run(180, 60)
     assert (world.written(DifferenceFound), list(rig.engine.resting)) == ([], [2])
+
+
+def test_a_trade_is_not_booked_again_when_summer_time_ends(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(rig.engine, rig.venue, rig.wait)
+    world.want("long", max_quantity=Decimal(2), stop_price=4900.0)
+    world.run(3)
+    world.run(3600, 600)
+    world.run(120, 30)
+    changed_at = rig.engine.now()
+
+    def server_ms(at: int) -> int:
+        return at // NS_PER_MS + 1000 * (OFFSET_S if at < changed_at else OFFSET_S - 3600)
+
+    monkeypatch.setattr("quorum.connectors.testvenue.metatrader.OFFSET_S", OFFSET_S - 3600)
+    monkeypatch.setattr("quorum.connectors.testvenue.metatrader._server_ms", server_ms)
+    world.run(180, 30)
+    assert ([fill.quantity for fill in world.written(OrderFilled)], world.written(DifferenceFound)) == ([2], [])
 
 
 def test_prices_that_the_market_has_reached(rig: Rig) -> None:

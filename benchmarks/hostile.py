@@ -30,6 +30,7 @@ from tests.simulation.accounts import Violation
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, run, scenario_of, styled_scenario_of
+from tests.simulation.pretrade import with_checks
 
 SHOWN_SEEDS = 5
 ENVELOPE = frozenset(("id", "key", "occurred_at", "observed_at", "book", "seq", "cause", "v", "approval"))
@@ -75,9 +76,10 @@ def described(event: Event) -> str:
     )
 
 
-def check_seed(seed: int, *, edits: bool, styles: bool = False) -> tuple[Run, list[Violation]]:
+def check_seed(seed: int, *, edits: bool, styles: bool = False, checks: bool = False) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     scenario = styled_scenario_of(seed) if styles else scenario_of(seed)
+    scenario = with_checks(scenario) if checks else scenario
     try:
         if edits:
             simulated = run_with_changes(seed, every=4)
@@ -113,6 +115,7 @@ def main() -> None:
     kind_of_run = parser.add_mutually_exclusive_group()
     kind_of_run.add_argument("--styles", action="store_true", help="use every execution style, and routing")
     kind_of_run.add_argument("--edits", action="store_true", help="change the settings while the book trades")
+    parser.add_argument("--checks", action="store_true", help="add random pre-trade checks; not with --edits")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()
     console = Console(width=120)
@@ -121,7 +124,7 @@ def main() -> None:
     for seed in track(
         range(arguments.seed, arguments.seed + arguments.runs), "replaying", console=Console(stderr=True)
     ):
-        finished, found = check_seed(seed, edits=arguments.edits, styles=arguments.styles)
+        finished, found = check_seed(seed, edits=arguments.edits, styles=arguments.styles, checks=arguments.checks)
         counts.update(counted(finished.events))
         if arguments.show:
             show(finished, found)

@@ -120,7 +120,8 @@ def _child(
         used = max(schedule.paid, multiply(schedule.filled, price))
         room = max(subtract(divide(terms.max_notional, instrument.multiplier), used), ZERO)
         rest = min(rest, floor_to_step(divide(room, price), lot))
-    least = level_on_tick(divide(instrument.min_notional, multiply(price, instrument.multiplier)), lot, 1) or lot
+    lowest = limit or min(market, terms.collar_price or market)  # a venue values an order at its limit
+    least = level_on_tick(divide(instrument.min_notional, multiply(lowest, instrument.multiplier)), lot, 1) or lot
     if rest < least:
         return End("max_notional is reached" if rest < schedule.left else "the rest is below min_notional")
     part = max(floor_to_step(divide(rest, parts), lot), least)

@@ -9,7 +9,7 @@ import msgspec
 from quorum.replay.explain.evidence import Answer, Evidence, Signal
 from quorum.replay.explain.why import Call, Cited, Why
 from quorum.replay.formats import moment
-from quorum.replay.timeline.describe import describe, describe_neighbour, describe_route
+from quorum.replay.timeline.describe import describe, describe_check, describe_neighbour, describe_route
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.verdicts import ModelCallEnded, TextPart, VerdictGiven
 from quorum.streams.monitoring.logs import printable
@@ -54,6 +54,8 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
         yield from _block(describe(evidence.recalled), list(map(describe_neighbour, evidence.recalled.neighbours)))
     if evidence.approval and evidence.approval.routes:
         yield from _block("venues compared", list(map(describe_route, evidence.approval.routes)))
+    if evidence.approval and evidence.approval.checks:
+        yield from _block("checks passed", list(map(describe_check, evidence.approval.checks)))
     for event in evidence.venue:
         yield from _block(f"{type(event).__name__} {event.id}", _fields(event))
 
@@ -172,7 +174,7 @@ def _outcome_lines(why: Why) -> list[str]:
 
 def _fields(event: msgspec.Struct) -> list[str]:
     """Return an event's fields, except the envelope and those at their defaults; multi-line texts keep their lines."""
-    left_out = {"id", "observed_at", "routes", *_ENVELOPE}
+    left_out = {"id", "observed_at", "routes", "checks", *_ENVELOPE}
     lines = []
     for field in msgspec.structs.fields(event):
         value = getattr(event, field.name)

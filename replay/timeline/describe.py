@@ -88,10 +88,17 @@ def describe_route(route: decisions.Route) -> str:
     return f"{venue_of(route.instrument)}: {route.excluded or cost}"
 
 
-def _rejection(e: decisions.TradeRejected) -> str:
-    details = [f"{e.limit} is {e.limit_value}", f"measured {e.value}"] if e.limit_value else [e.limit, e.value]
+def describe_check(e: decisions.Checked | decisions.TradeRejected) -> str:
+    """Return a check's limit and what it measured, after the reason if it failed."""
+    details = (
+        [f"{e.limit} is {e.limit_value}", e.value and f"measured {e.value}"] if e.limit_value else [e.limit, e.value]
+    )
     detail = ", ".join(filter(None, details))
-    return f"Risk rejected a trade in {e.instrument}: {e.reason}{f' ({detail})' if detail else ''}"
+    return f"{e.reason} ({detail})" if e.reason and detail else e.reason or detail
+
+
+def _rejection(e: decisions.TradeRejected) -> str:
+    return f"Risk rejected a trade in {e.instrument}: {'; '.join(map(describe_check, e.checks)) or describe_check(e)}"
 
 
 def _confirmation(e: decisions.ConfirmationRequested) -> str:

@@ -7,13 +7,14 @@ from typing import Literal
 
 import msgspec
 
+from quorum.agents.risk.checks.calendar import Calendar
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.agents.strategy import RETRY_S
 from quorum.replay.formats import moment, span
 from quorum.replay.timeline.describe import describe
 from quorum.replay.timeline.state import BookState, InstrumentState
 from quorum.replay.timeline.timeline import Timeline
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
@@ -77,6 +78,12 @@ def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obs
         yield Obstacle(
             "halt", "The contract is about to expire, or its turn has not come.", setting="instruments.expiry"
         )
+    if instrument.is_among(book.risk.restricted):
+        yield Obstacle("risk", "The instrument is on the restricted list.", setting="risk.restricted")
+    hours = book.risk.hours.get(venue_of(instrument.id))
+    if hours and not (calendar := Calendar(hours)).closes_at(state.at):
+        opens = moment(calendar.next_open(state.at))
+        yield Obstacle("risk", f"The venue is closed until {opens} UTC.", setting="risk.hours")
     for breaker in state.breakers:
         if breaker.key in (state.book, instrument.id):
             yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, "breakers")
@@ -192,7 +199,7 @@ def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int
     when = proposed_again(refusal.reason)
     if when is When.NEW_GROUNDS:
         return grounds is None or grounds.seq <= refusal.seq
-    return when is not When.EVENT and refusal.observed_at > retried_by
+    return when not in (When.EVENT, When.OPEN) and refusal.observed_at > retried_by
 
 
 def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentState) -> Obstacle:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.instrument import Instrument, day_of, implied_by
+from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.events.accounting import VOTE_NAME
@@ -47,19 +47,16 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _check_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    """Yield names and dates in pre-trade checks that match nothing. A typo must not turn a limit off."""
+    """Yield names in pre-trade checks that match nothing. A typo must not turn a limit off."""
     risk = book.risk
     groups = {f"groups.{name}.instruments": group.instruments for name, group in risk.groups.items()}
     for field, names in {"restricted": risk.restricted, "max_quantity": tuple(risk.max_quantity), **groups}.items():
         for name in names:
             if not any(instrument.is_among([name]) for instrument in book.instruments):
                 yield f"risk.{field}", f"{name} is no instrument or symbol of the book; correct the name or remove it"
-    for venue, hours in risk.hours.items():
+    for venue in risk.hours:
         if all(venue_of(instrument.id) != venue for instrument in book.instruments):
             yield f"risk.hours.{venue}", f"no instrument ends in @{venue}; correct the name or remove it"
-        for date in (*hours.holidays, *hours.early_closes, *hours.utc_offsets):
-            if day_of(date) is None:
-                yield f"risk.hours.{venue}", f"there is no date {date}; write year, month and day"
 
 
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Literal, get_args, get_type_hints
 
 from msgspec import Meta
 
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.instrument import day_of
 from quorum.schemas.book.settings import (
     MANY,
     Count,
@@ -24,28 +26,46 @@ from quorum.schemas.book.settings import (
 
 Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
-Zone = Literal[
-    "UTC", "America/New_York", "America/Chicago", "Europe/London", "Europe/Berlin", "Asia/Tokyo", "Asia/Hong_Kong"
-]
+ZONE_NAMES = (
+    "UTC",
+    "America/New_York",
+    "America/Chicago",
+    "Europe/London",
+    "Europe/Berlin",
+    "Asia/Tokyo",
+    "Asia/Hong_Kong",
+)
+"""Zones whose rules are written out in `agents.indicators.sessions`."""
 Collar = Annotated[float, within(0.01, 5_000, always=True)]
 """In basis points."""
 _TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"
-Date = Annotated[str, Meta(pattern=r"^(19|20)\d\d-\d\d-\d\d$(?!\n)")]
-TimeOfDay = Annotated[str, Meta(pattern=rf"^{_TIME}$(?!\n)")]
-Session = Annotated[str, Meta(pattern=rf"^{_TIME}-({_TIME}|24:00)$(?!\n)")]
 
 
 class TradingHours(Section, frozen=True, kw_only=True):
     """When a venue takes entries, in its local time. A session belongs to the day on which it ends."""
 
-    zone: Zone = "UTC"
-    sessions: Annotated[tuple[Session, ...], Meta(min_length=1)]
+    zone: str = "UTC"
+    sessions: Annotated[tuple[str, ...], Meta(min_length=1)]
     """Such as `09:30-16:00`. `17:00-16:00` begins on the evening before."""
     days: Annotated[tuple[Weekday, ...], Meta(min_length=1)] = WEEKDAYS[:5]
-    holidays: Annotated[tuple[Date, ...], MANY] = ()
-    early_closes: Annotated[dict[Date, TimeOfDay], MANY] = {}
-    utc_offsets: Annotated[dict[Date, Annotated[float, within(-12, 14, always=True)]], MANY] = {}
+    holidays: Names = ()
+    early_closes: Annotated[dict[str, str], MANY] = {}
+    utc_offsets: Annotated[dict[str, Annotated[float, within(-12, 14, always=True)]], MANY] = {}
     """Hours ahead of UTC from each date on, instead of the zone's: for other zones, or after a change in the law."""
+
+    def __post_init__(self) -> None:
+        """Refuse a zone, a date or a time that the calendar could not read."""
+        if self.zone not in ZONE_NAMES:
+            raise ValueError(f"`zone` must be one of {', '.join(ZONE_NAMES)}; for any other, use utc_offsets")
+        for date in (*self.holidays, *self.early_closes, *self.utc_offsets):
+            if not re.fullmatch(r"(19|20)\d\d-\d\d-\d\d", date) or day_of(date) is None:
+                raise ValueError(f"there is no date {date[:20]!r}; write it like 2024-12-25")
+        for session in self.sessions:
+            if not re.fullmatch(f"{_TIME}-({_TIME}|24:00)", session):
+                raise ValueError(f"{session[:20]!r} is no session; write it like 09:30-16:00")
+        for time in self.early_closes.values():
+            if not re.fullmatch(_TIME, time):
+                raise ValueError(f"{time[:20]!r} is no time of day; write it like '13:00'")
 
 
 class Group(Section, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ class Scene:
 
     def __init__(self, book: Book, runtime: Runtime = NO_CODE) -> None:
         """Create a desk for a book."""
-        self.desk = Desk(book, runtime)
+        self.desk, self._runtime = Desk(book, runtime), runtime
         self.emitted: list[Event] = []
         self._witness = Witness(self.desk)
 
@@ -36,6 +36,12 @@ class Scene:
     def market(self, closes: Iterable[float], start: float = 1, key: str = BTC) -> list[Event]:
         """Close one bar per minute; return what the desk emits."""
         return self.send(*(bar(start + i, close, key=key) for i, close in enumerate(closes)))
+
+    def restart(self) -> None:
+        """Continue with a new desk that is restored from a snapshot."""
+        saved, self.desk = self.snapshot(), Desk(self.desk.book, self._runtime)
+        self.desk.restore(saved)
+        self._witness.switch_to(self.desk)
 
     def snapshot(self) -> bytes:
         """Return the desk's encoded state."""

@@ -32,6 +32,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
     book = cast("dict[str, Any]", json.decode(json.encode(PLAIN)))
     if "fees" in number.path:  # both are required
         book["venue"] = {"fees": {"m": {"maker_bps": 1, "taker_bps": 1}}}
+    if "groups" in number.path:
+        book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
     node: Any = book
     for step, following in zip(number.path, number.path[1:], strict=False):
         node = node[step] if isinstance(node, list) else node.setdefault(step, [] if following == 0 else {})

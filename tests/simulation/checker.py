@@ -46,6 +46,7 @@ from tests.simulation.exits import mismanaged
 from tests.simulation.freshness import Freshness
 from tests.simulation.intents import Intents
 from tests.simulation.orders import Decision, End, Order
+from tests.simulation.pretrade import faults
 from tests.simulation.protection import unprotected
 
 EXACT = Context(prec=80)
@@ -93,7 +94,7 @@ class Checker:
         self.limits: dict[str, Decimal | None] = {
             name: None if value is None else Decimal(repr(float(value)))
             for name, value in msgspec.structs.asdict(book.risk).items()
-            if not isinstance(value, dict | tuple)
+            if not isinstance(value, dict | tuple | str)
         }
         self._most = self.limits | {name: Decimal(repr(most)) for name, most in book.risk.may_rise_to.items()}
         self._market: list[Event] = []
@@ -138,6 +139,7 @@ class Checker:
         self._intents.process(event, self)
         self._freshness.process(event, self)
         self._entries.process(event, self)
+        self.found += [Violation("pre-trade", self._now, event.key, text) for text in faults(event, self)]
         for text in mismanaged(event, self):
             self._report("exits", event, event.key, text)
 

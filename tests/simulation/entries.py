@@ -70,6 +70,8 @@ class Entries:
             return
         if child.quantity * child.limit_price * instrument.multiplier < instrument.min_notional:
             yield "a child is below the minimum notional"
+        if child.limit_price == approval.collar_price:  # it stands for a market order
+            return
         if side * (child.limit_price - approval.price) > approval.price * Decimal(repr(settings.max_chase_bps)) * BPS:
             yield "a limit has followed the market too far"
         lasts_s = settings.steps * (settings.interval_s or self._book.features.bar_s)

@@ -24,6 +24,7 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from tests.simulation.accounts import Violation
+from tests.simulation.pretrade import is_barred
 
 if TYPE_CHECKING:
     from tests.simulation.checker import Checker
@@ -89,7 +90,7 @@ class Intents:
             call = self._calls[event.instrument]
             call.answered = event.limit == "stop_price"  # the price has already passed the proposed stop
             call.answered |= event.reason == "similar trades lost"  # the memory judges a signal once
-            if not checker.halted(event.instrument):
+            if not checker.halted(event.instrument) and event.limit != "hours":
                 call.too_small_at = call.bars
         else:
             self._follow_order(event, checker)
@@ -111,7 +112,8 @@ class Intents:
         side = self._turn(bar.observed_at, call)
         held = checker.accounts.quantity[bar.key]
         is_satisfied = held * side > 0 or (side < 0 and not held and not self._shortable[bar.key])
-        if not side or is_satisfied or call.answered or self._blocked(bar.key, checker) or not call.followed:
+        is_blocked = self._blocked(bar.key, checker) or is_barred(self._book, bar.key, bar.observed_at)
+        if not side or is_satisfied or call.answered or is_blocked or not call.followed:
             call.free_bars = 0
             return
         call.free_bars += 1

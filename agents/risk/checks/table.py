@@ -1,6 +1,7 @@
 """Every pre-trade check, in the order in which it is applied. Exits are never checked. docs/risk.md explains each.
 
 A row is off, and costs nothing, if its setting under `risk` or `breakers` is empty or if `only` is false for the book.
+`rules.sizing.RECONSIDERED` says when the strategy tries again, for these rejections and all others.
 """
 
 from __future__ import annotations
@@ -69,8 +70,8 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("too little reward for the risk", "min_reward_to_risk", prices.reward_to_risk),
     Rejects("too close to liquidation", "min_liquidation_distance_pct", c.isolated_distance, _margined),
     Rejects("similar trades lost", "rag.min_weighted_win_rate", c.similar_trades, lambda book: book.rag),
-    Reduces("position size", "max_quantity", room.quantity),
     Rejects("losing pattern", "", c.losing_pattern, lambda book: book.lessons.is_on),
+    Reduces("position size", "max_quantity", room.quantity),
     Reduces("exposure per instrument", "max_position_pct", room.position),
     Reduces("gross exposure", "max_exposure_pct", room.gross),
     Reduces("net exposure", "max_net_exposure_pct", room.net),

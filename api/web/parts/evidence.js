@@ -46,6 +46,12 @@ const EVIDENCE = {
           To: (clamp) => format.fixed(clamp.after),
         })
       : caption("No limit reduced the size."),
+    event.checks &&
+      table("Checks passed", event.checks, {
+        Check: (check) => h("code", check.limit),
+        Limit: (check) => check.limit_value ?? "",
+        Measured: (check) => check.value ?? "",
+      }),
     facts(levels(event)),
   ],
   TradeProposed: (event) => caption("Conviction ", format.fixed(event.conviction)),

@@ -19,7 +19,7 @@ from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, Tr
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import TweetPosted
-from tests.agents.builders import BTC, bar
+from tests.agents.builders import BTC, bar, make_book
 
 BOOK = Book(name="b", instruments=(Instrument(id=BTC, shortable=False),))
 BAR = bar(1, 100.0)
@@ -34,8 +34,8 @@ def vote(action: str) -> Event:
     return event(ConsensusReached, instrument=BTC, question="q", action=action, confidence=1.0, agree=2, of=3, votes=())
 
 
-def timeline_of(*events: Event) -> Timeline:
-    timeline = Timeline(BOOK)
+def timeline_of(*events: Event, book: Book = BOOK) -> Timeline:
+    timeline = Timeline(book)
     add_events(timeline, [replace(each, book="b", seq=each.seq or n) for n, each in enumerate((BAR, *events), 1)])
     timeline.last_seq = len(events) + 1
     return timeline
@@ -72,6 +72,13 @@ def test_the_first_obstacle(events: list[Event], words: str, setting: str) -> No
     first = why_not(timeline, timeline.last_seq).instruments[BTC][0]
     assert words in first.sentence
     assert first.setting.startswith(setting)
+
+
+def test_a_restriction_and_a_closed_venue_are_named() -> None:
+    book = make_book(risk={"restricted": [BTC], "hours": {"x": {"sessions": ["09:30-16:00"]}}})
+    restricted, closed, *_ = why_not(timeline_of(book=book), 1).instruments[BTC]
+    assert restricted.setting == "risk.restricted"
+    assert "closed until 2024-01-01 09:30" in closed.sentence
 
 
 def test_a_tweet_cannot_stand_in_for_a_decision_by_taking_its_id() -> None:

@@ -193,7 +193,9 @@ class Orders(WorkingOrders):
     # Cancels
 
     def on_breaker_tripped(self, event: BreakerTripped) -> list[Event]:
-        """Cancel entries that are still filling, on the instrument that the breaker halts or on all."""
+        """Cancel entries that are still filling, on the instrument of the breaker or on all, unless it only alerts."""
+        if event.action == "alert":
+            return []
         return self.cancel_entries(event, f"breaker {event.rule}", self.index_of.get(event.key))
 
     def on_halted(self, event: BookPaused | KillSwitchPulled) -> list[Event]:

@@ -13,6 +13,7 @@
     OrderFilled ─▶ orders, portfolio ─ PositionChanged ─▶ strategy, breakers
     PositionChanged ─▶ trades ─ TradeClosed                        (if the book learns from its trades)
     TradeProposed ─▶ trades ─ TradesRecalled                       (similar trades, by which risk judges an entry)
+    BreakerTripped ─▶ orders, closing                              (cancel entries; close, if that is its action)
     FundingPaid, PositionAdjusted ─▶ portfolio ─ PositionChanged
 
 An event goes to every agent that handles its type, in the order of `Desk.agents`. Each answer is dispatched in the same
@@ -29,6 +30,11 @@ from quorum.agents.agent import MAX_ANSWERS, Agent, Handler
 from quorum.agents.analysts import Analysts
 from quorum.agents.authority import Authority
 from quorum.agents.breakers import Breakers
+from quorum.agents.breakers.closing import Closing
+from quorum.agents.breakers.gaps import Gaps
+from quorum.agents.breakers.market import MarketWatch
+from quorum.agents.breakers.rates import Rates
+from quorum.agents.breakers.slippage import Slippage
 from quorum.agents.bulk.desk import BulkDesk
 from quorum.agents.consensus import Consensus
 from quorum.agents.exits.agent import Exits
@@ -49,7 +55,7 @@ from quorum.agents.risk.manual import Manual
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.size import Size
 from quorum.agents.risk.sizer import Sizer
-from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS
+from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS, WATCH_TRIPS
 from quorum.agents.screen import Screen
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.series.model_rule import ModelRule
@@ -99,6 +105,7 @@ class Desk(BulkDesk):
             self.features,
             Factcheck(book, self.features),
             self.analysts,
+            *self._gauges(),  # before breakers: a breach at the time of a reset extends the breaker
             self.breakers,  # before consensus: at one tick, a breaker resets before it trips again
             *([router] if book.execution.route else []),  # before the signals: a newer one overrules its proposal
             *([Screen(book)] if book.analysts.screen else []),
@@ -113,6 +120,7 @@ class Desk(BulkDesk):
             risk,
             self.orders,
             self.portfolio,
+            Closing(book, self.breakers, self.strategy),  # after orders: entries are canceled first
             Manual(book, self.features, self.strategy, risk, self.orders),  # after orders: it asks what is left
             *([Expiry(book, self.features, self.strategy, self.orders, self.portfolio)] if has_futures else []),
             *([self.exits] if self.exits else []),
@@ -125,6 +133,19 @@ class Desk(BulkDesk):
                 self._routes.setdefault(kind, []).append(handler)
                 self._owners[handler] = agent.name
         super().__init__()
+
+    def _gauges(self) -> list[Agent[Any]]:
+        """Build the agents that measure for the breakers, and return those whose breakers are on."""
+        book, breakers = self.book, self.breakers
+        watch = MarketWatch(book, breakers, self.portfolio)
+        self.market_watch = watch if book.breakers.uses(watch.rules) else None
+        gauges = (
+            watch,
+            Gaps(book, breakers, self.features),
+            Rates(book, breakers, self.orders),
+            Slippage(book, breakers, self.portfolio, self.orders),
+        )
+        return [gauge for gauge in gauges if book.breakers.uses(gauge.rules)]
 
     def apply(self, event: Event) -> list[Event]:
         """Apply a journal event and return all events that follow from it, in the order in which they were emitted.
@@ -167,6 +188,8 @@ class Desk(BulkDesk):
             if bits & ~(NEW_TARGET | RULE_ANSWERS):
                 move = float(self.features.state.rows[k, RETURN])
                 answers.extend(self.breakers.trip(k, event, bits, move, equity))
+            if self.market_watch and bits & WATCH_TRIPS:
+                answers.extend(self.market_watch.trip(event))
         except Exception as error:
             raise _stopped(agent.name, event, error) from error
         return self.follow(answers + self.handle(event))

@@ -96,7 +96,8 @@ class Strategy(Agent[StrategyState]):
         state = StrategyState(signals=signals, until=np.full(n, NEVER), votes=[None] * n, proposed=[0] * n)
         super().__init__(book, state)
         self._features, self._orders, self._rule = features, orders, rule
-        self.keep_out({})
+        self._out_by: dict[str, dict[str, str]] = {}
+        self.keep_out(self.name, {each.id: "the instrument is closing" for each in book.instruments if each.closing})
         settings = book.strategy
         self.bias_ttl = settings.bias_ttl_min * NS_PER_MIN
         """How long a vote remains the bias, in ns."""
@@ -112,9 +113,10 @@ class Strategy(Agent[StrategyState]):
             np.int64,
         )
 
-    def keep_out(self, reasons: dict[str, str]) -> None:
-        """Stay flat in these instruments, each for its reason, and in those that are closing."""
-        self._out = reasons | {each.id: "the instrument is closing" for each in self.book.instruments if each.closing}
+    def keep_out(self, by: str, reasons: dict[str, str]) -> None:
+        """Stay flat in these instruments, each for its reason, until the agent `by` names others."""
+        self._out_by[by] = reasons
+        self._out = {name: why for _, each in sorted(self._out_by.items()) for name, why in each.items()}
         self._restored()
 
     def _restored(self) -> None:
@@ -298,8 +300,9 @@ class Strategy(Agent[StrategyState]):
     # Limits
 
     def on_limits_lifted(self, event: BreakerReset | RulesChanged) -> tuple[Event, ...]:
-        """Retry rejected trades."""
-        self.state.signals[:, RETRY_AT] = 0
+        """Retry rejected trades. An alert has rejected none."""
+        if type(event) is not BreakerReset or event.action != "alert":
+            self.state.signals[:, RETRY_AT] = 0
         return ()
 
     def on_book_changed(self, event: BookChanged) -> list[Event]:

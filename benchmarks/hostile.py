@@ -27,6 +27,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.simulation.accounts import Violation
+from tests.simulation.breakers import breaker_scenario_of, ignored_actions
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, run, scenario_of, styled_scenario_of
@@ -76,9 +77,10 @@ def described(event: Event) -> str:
     )
 
 
-def check_seed(seed: int, *, edits: bool, styles: bool = False, checks: bool = False) -> tuple[Run, list[Violation]]:
+def check_seed(seed: int, *, edits: bool, styles: bool = False, checks: bool = False, breakers: bool = False) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     scenario = styled_scenario_of(seed) if styles else scenario_of(seed)
+    scenario = breaker_scenario_of(seed) if breakers else scenario
     scenario = with_checks(scenario) if checks else scenario
     try:
         if edits:
@@ -90,7 +92,7 @@ def check_seed(seed: int, *, edits: bool, styles: bool = False, checks: bool = F
         market_run = run(scenario)
     except Exception as error:  # noqa: BLE001 # the other seeds must run after any failure
         return Run(scenario, []), [Violation("raised", 0, "", f"{type(error).__name__}: {error}")]
-    return market_run, violations(scenario.book, market_run.events)
+    return market_run, [*violations(scenario.book, market_run.events), *ignored_actions(market_run)]
 
 
 def show(finished: Run, found: Sequence[Violation]) -> None:
@@ -114,6 +116,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1, help="seed of the first run; each further run uses the next")
     kind_of_run = parser.add_mutually_exclusive_group()
     kind_of_run.add_argument("--styles", action="store_true", help="use every execution style, and routing")
+    kind_of_run.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
     kind_of_run.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks; not with --edits")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
@@ -124,7 +127,7 @@ def main() -> None:
     for seed in track(
         range(arguments.seed, arguments.seed + arguments.runs), "replaying", console=Console(stderr=True)
     ):
-        finished, found = check_seed(seed, edits=arguments.edits, styles=arguments.styles, checks=arguments.checks)
+        finished, found = check_seed(seed, edits=arguments.edits, styles=arguments.styles, checks=arguments.checks, breakers=arguments.breakers)
         counts.update(counted(finished.events))
         if arguments.show:
             show(finished, found)

@@ -25,7 +25,7 @@ from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.sources import archived_inputs, open_archive
-from quorum.replay.cassette.apply import RecordedAnswers, load_recorded_answers
+from quorum.replay.cassette.apply import RecordedAnswers, counts_answers, load_recorded_answers
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.replay.collector import gc_paused
@@ -225,7 +225,7 @@ class SharedData:
 
     def _recorded_answers(self, book: Book) -> RecordedAnswers | None:
         """Return the recorded questions. They are read once for all books that they apply to."""
-        if self._run is None:
+        if self._run is None or counts_answers(book):
             return None
         settings = book.name, book.analysts, book.consensus, book.strategy.override_confidence
         key = msgspec.json.encode((*settings, book.questions_depend_on_trades))

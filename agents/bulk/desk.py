@@ -15,6 +15,7 @@ import numpy as np
 from quorum.agents.agent import NEVER, Agent
 from quorum.agents.analysts import Analysts
 from quorum.agents.breakers import Breakers
+from quorum.agents.breakers.market import MarketWatch
 from quorum.agents.bulk.layout import (
     ASKED,
     UNBOUNDED,
@@ -37,7 +38,7 @@ from quorum.agents.orders import Orders
 from quorum.agents.outcomes.agent import Outcomes
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.rules.records import RULE_ANSWERS, Shown
+from quorum.agents.rules.records import RULE_ANSWERS, WATCH_TRIPS, Shown
 from quorum.agents.rules.seen import SeenEntries, SeenFills, SkippedSpan
 from quorum.agents.strategy import Strategy
 from quorum.schemas.base import Event
@@ -69,6 +70,7 @@ class BulkDesk(ABC):
     portfolio: Portfolio
     orders: Orders
     breakers: Breakers
+    market_watch: MarketWatch | None
     rule: OwnRule | None
     strategy: Strategy
     exits: Exits | None
@@ -170,6 +172,8 @@ class BulkDesk(ABC):
         answered = rule.next_row(frame, lo) if rule else hi
         if self.exits and self.exits.state.positions:
             answered = min(answered, self._reach.next_row(frame, lo, self.exits.state.levels))
+        if self.market_watch:
+            answered = self.market_watch.next_row(frame, lo, min(hi, answered))
         stop, noted, self.tick_is_due = scan(
             frame.columns, *book, watch, (lo, hi, until, answered), timers, *questions, self._room
         )
@@ -178,6 +182,8 @@ class BulkDesk(ABC):
             self.outcomes.pass_rows(frame, lo, stop)
         if rule:
             rule.ahead.advance(stop)
+        if self.market_watch:
+            self.market_watch.advance(frame, lo, stop)
         if noted or self.notes.ticks:
             self.notes, self.offset = self._noted(noted), self.outcomes.excursions.queued - stop
             if noted and self.notes.ticks[-1].at >= day_at:
@@ -246,6 +252,8 @@ class BulkDesk(ABC):
         if self.rule and not self.rule.state.has_failed:
             bits |= RULE_ANSWERS if self.rule.next_row(frame, row) == row else 0
             self.rule.ahead.advance(row + 1)
+        if self.market_watch and self.market_watch.advance(frame, row, row + 1):
+            bits |= WATCH_TRIPS
         emitted: list[Event] = []
         if bits or self._has_market_handlers:
             emitted = self.answer_row(frame.event(row, self.book.name, seq), frame.instrument.item(row), bits, equity)

@@ -187,7 +187,7 @@ class Risk(Agent[RiskState]):
             return [*answers, *exits, self._reject(event, sizing)]
         if sizing.index != index:
             price = self._sizer.price(sizing.index)
-        if self._is_large(sizing, price):
+        if self._must_ask(sizing, price):
             return [*answers, *exits, self._ask(event, sizing, price)]
         return [*answers, *exits, self._approve(event, sizing)]
 
@@ -251,7 +251,7 @@ class Risk(Agent[RiskState]):
         if isinstance(sizing, Denial):
             return [self._reject(event, sizing)]
         sizing.manual, sizing.closes = event, closes
-        if not event.needs_confirmation and not (is_entry and self._is_large(sizing, price)):
+        if not event.needs_confirmation and not (is_entry and self._must_ask(sizing, price)):
             return self._carry_out(event, sizing)
         if any(other.manual and other.index == index for other in self.state.waiting.values()):
             return [self._reject(event, Denial("another request awaits confirmation"))]
@@ -267,8 +267,10 @@ class Risk(Agent[RiskState]):
 
     # Confirmation
 
-    def _is_large(self, sizing: Sizing, price: Decimal) -> bool:
-        """Return whether an entry's size needs confirmation. If not, cap it so that this holds at the fill, too."""
+    def _must_ask(self, sizing: Sizing, price: Decimal) -> bool:
+        """Return whether an entry needs confirmation. If not, cap it so that this holds at the fill, too."""
+        if self._sizer.asks(sizing.index):
+            return True
         bound = self._sizer.exact.get("confirm_above_notional")
         if bound is None:
             return False
@@ -298,6 +300,7 @@ class Risk(Agent[RiskState]):
             request=event.request,
             target=event.target if event.request else None,
             closes=plain(sizing.closes) or None,
+            breaker=self._sizer.asks(sizing.index),
         )
         self.state.waiting[request.id] = sizing
         self.state.due = min(self.state.due, sizing.expires_at)

@@ -62,7 +62,7 @@ class Expiry(Agent[ExpiryState]):
         expiring, rolls = self.state.expiring, self.state.rolls
         current = (each for each in self.book.instruments if each.id not in expiring or each.id in rolls)
         later = {each.roll_to: f"{each.id} is still the current contract" for each in current if each.roll_to}
-        self._strategy.keep_out(later | dict.fromkeys(expiring, "the contract is about to expire"))
+        self._strategy.keep_out(self.name, later | dict.fromkeys(expiring, "the contract is about to expire"))
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for the time, and for the end of a position."""

@@ -114,6 +114,10 @@ class Sizer:
         wanted = self._size.still_wanted(self.limits, sizing, self._portfolio.unit(sizing.index), entry.equity)
         return wanted if isinstance(wanted, Denial) else self.checks.cut(entry, sizing, wanted, self._own)
 
+    def asks(self, index: int) -> str:
+        """Return the open breaker that has a person confirm the instrument's entries, or an empty string."""
+        return self._breakers.asks(index)
+
     def backlog(self) -> Denial | None:
         """Return a denial while the book catches up after an outage. Commands are then as old as the prices."""
-        return Denial("breaker", "backlog") if "backlog" in self._breakers.state.tripped else None
+        return Denial("breaker", "backlog") if self._breakers.find("backlog") else None

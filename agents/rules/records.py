@@ -22,6 +22,8 @@ NO_BIAS, BUY, SELL, HOLD = 0, 1, -1, 2
 """The last vote on an instrument; NO_BIAS until there is one, and again once it has expired."""
 DRAWDOWN, DAILY_LOSS, FLASH_MOVE, NEW_TARGET, RULE_ANSWERS = 1, 2, 4, 8, 16
 """Bits of what a row leads to: the limits that it breaks, a new target position, an answer of the book's own rule."""
+WATCH_TRIPS = 1 << 10
+"""One more such bit: the row trips a breaker of `MarketWatch`."""
 PEAK, DAY_START = range(2)
 """Columns of the breakers' `marks`."""
 DRAWDOWN_UNTIL, DAILY_UNTIL = range(2)

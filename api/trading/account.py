@@ -12,7 +12,7 @@ from quorum.replay.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.events.decisions import Target, TradeApproved
+from quorum.schemas.events.decisions import HALTING, Target, TradeApproved
 from quorum.schemas.events.market import QuoteTicked
 
 MAX_QUOTE_LAG_NS = 5 * NS_PER_S
@@ -44,7 +44,7 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
         taker_bps=book.venue.taker_bps,
         slippage_bps=book.venue.slippage_bps,
         accepts_orders=book.risk.manual_trades and now is not None,
-        breakers=[each.rule for each in state.breakers],
+        breakers=[each.rule for each in state.breakers if each.action != "alert"],
         tickers=tickers,
         positions=positions,
         venue_orders=[venue_order(timeline, each.order, each.level) for each in state.orders],
@@ -54,7 +54,8 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
 
 def _ticker(timeline: Timeline, state: BookState, rules: Instrument, held: InstrumentState, now: int | None) -> Ticker:
     sides: list[Target] = ["long", "short"] if rules.shortable else ["long"]
-    is_halted = rules.closing or any(each.key in (state.book, rules.id) for each in state.breakers)
+    halted = {each.key for each in state.breakers if each.action in HALTING}
+    is_halted = rules.closing or state.book in halted or rules.id in halted
     if rules.expiry and not timeline.book_at(state.seq).is_current(rules, now or state.at):
         sides = []
     return Ticker(

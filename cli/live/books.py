@@ -282,7 +282,7 @@ def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
             f"  the rule needs about {needed:,} more bars, and gives no signal to enter or exit where they are missing;"
             " `quorum live --warm-up` skips the wait"
         )
-    if "rule" in new.breakers.state.tripped:
+    if new.breakers.find("rule"):
         yield f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`"
 
 

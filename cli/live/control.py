@@ -303,4 +303,6 @@ def described(asked: ConfirmationRequested, now: int) -> str:
     if asked.request:
         closes = f", closes {asked.closes:f}" if asked.closes else ""
         trade += f" (request {asked.request} to be {asked.target}{closes})"
+    if asked.breaker:
+        trade += f" (the {asked.breaker} breaker is open)"
     return f"{asked.id}  {trade}, notional {asked.notional:,f}, lapses in {left_s} s"

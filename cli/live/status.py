@@ -89,6 +89,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "cash": None if view.cash is None else str(view.cash),
         "positions": {name: str(quantity) for name, quantity in sorted(view.positions.items())},
         "breakers": dict(sorted(view.breakers.items())),
+        "breaker_actions": dict(sorted(view.breaker_actions.items())),
         "orders": msgspec.to_builtins(list(view.orders.values())),
         "confirmations": msgspec.to_builtins(view.waiting(now)),
         "alert": msgspec.to_builtins(view.alert),

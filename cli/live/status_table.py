@@ -17,6 +17,12 @@ from quorum.streams.monitoring.logs import printable
 from quorum.streams.ops.bookview import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
 
+_EFFECTS = {
+    "stop": ("takes no new risk", "bold red"),
+    "close": ("closes positions and takes no new risk", "bold red"),
+    "ask": ("needs a confirmation for each entry", "yellow"),
+    "alert": ("has a warning that blocks nothing", "yellow"),
+}
 COLUMNS = ("book", "state", "age", "equity", "PnL today", "positions", "orders")
 BOOK_WIDTH = 8
 """Minimum width of the book column, in characters; longer names wrap on a narrow terminal."""
@@ -89,7 +95,8 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
         advice = f"apply a corrected file, then `quorum control resume {name}`"
         yield Text(f"{name}: its rule has failed, and may not close positions; {advice}", style="bold red")
     for breaker, until in sorted(view.breakers.items()):
-        yield Text(f"{name} takes no new risk: {_breaker(breaker, until)}", style="bold red")
+        effect, style = _EFFECTS[view.breaker_actions.get(breaker, "stop")]
+        yield Text(f"{name} {effect}: {_breaker(breaker, until)}", style=style)
     if waiting := len(view.waiting(now)):
         yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control confirm {name}`)", style="yellow")
     if view.alert is not None:

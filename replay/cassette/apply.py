@@ -215,8 +215,15 @@ def load_recorded_answers(run: Place, book: Book, recorded: RecordedVerdicts) ->
         return RecordedAnswers(book, [one for one in read if one is not None])
 
 
+def counts_answers(book: Book) -> bool:
+    """Return whether a breaker has to see every verdict or vote, so that none may be applied in bulk."""
+    return book.breakers.uses(("failed_verdicts", "disagreement"))
+
+
 def _can_apply(book: Book) -> bool:
     """Return whether a vote depends on its question only: not on outcomes, and not on a screen."""
+    if counts_answers(book):
+        return False
     return bool(book.analysts.models) and not book.analysts.screen and not book.consensus.learns
 
 

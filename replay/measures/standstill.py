@@ -20,9 +20,17 @@ from quorum.replay.measures.derivatives import DerivativesWatch
 from quorum.replay.measures.trades import iso
 from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, PositionWanted, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import (
+    HALTING,
+    BreakerReset,
+    BreakerTripped,
+    PositionWanted,
+    TradeApproved,
+    TradeRejected,
+)
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired
 from quorum.schemas.events.operations import AlertRaised
 
@@ -30,10 +38,6 @@ IDLE_SHARE = 0.1
 """Share of a run, at its end, that refusals must last for the book to count as stopped by them."""
 REASONS_NAMED = 3
 """Maximum number of refusal reasons in a sentence, most frequent first."""
-
-
-_COUNTED = ("losing_streak", "model_outage")
-"""Breakers whose limit is a count, not a percentage."""
 
 
 class Stop(msgspec.Struct, frozen=True, kw_only=True):
@@ -148,8 +152,9 @@ class TradingWatch:
         self.refused[event.reason, event.limit] += 1
 
     def _on_breaker_tripped(self, event: BreakerTripped) -> None:
-        if not event.until:
-            unit = "" if event.rule in _COUNTED else " %"
+        row = BREAKERS.get(event.rule)
+        if not event.until and event.action in HALTING and (row is None or row.scope == "book"):
+            unit = row.unit if row else ""
             rule, limit = event.rule.replace("_", " "), f"{event.limit:g}{unit}"
             why = (
                 f"the {rule} breaker tripped at {event.value:.2f}{unit} (limit {limit}),"

@@ -10,16 +10,11 @@ from quorum.replay.measures.decisions import ABSTAINED, QuestionRecord
 from quorum.replay.measures.standstill import TradingWatch
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.risk import RiskSettings
 
 NO_TRADE = "No trade was made: "
-BREAKER_SETTINGS = {
-    "drawdown": "max_drawdown_pct",
-    "daily_loss": "max_daily_loss_pct",
-    "losing_streak": "max_losing_streak",
-    "flash_move": "flash_move_pct",
-    "model_outage": "max_failed_votes",
-}
+BREAKER_SETTINGS: dict[str, str] = {rule: row.setting for rule, row in BREAKERS.items()}
 """Setting of each breaker, by the name that refusals use."""
 
 

@@ -5,7 +5,7 @@ Colors are names (`line: "book"`) that the page resolves for its light or dark t
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 from typing import Any, Literal, NamedTuple
 
@@ -17,7 +17,9 @@ from quorum.replay.measures.calibration import Calibration
 from quorum.replay.measures.curves import drawdowns
 from quorum.replay.measures.trades import RoundTrip
 from quorum.replay.report.results import Results
+from quorum.replay.timeline.describe import describe
 from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 
 MAX_POINTS = 5_000
 """Maximum number of points per curve. A screen cannot show more."""
@@ -28,6 +30,14 @@ LOG_FROM = 4
 curve."""
 HOVER_CHARS = 60
 """Maximum length of a line in a hover box."""
+MAX_TRIPS = 500
+"""Maximum number of marked breaker trips per action."""
+_TRIP_MARKS = {
+    "alert": ("Breaker alerts", "diamond-open", "price"),
+    "ask": ("Breaker asks", "diamond", "short"),
+    "stop": ("Breaker stops entries", "square-open", "loss"),
+    "close": ("Breaker closes", "square", "loss"),
+}
 
 Trace = dict[str, Any]
 
@@ -73,6 +83,7 @@ def figure(results: Results, trades: Sequence[Listed]) -> dict[str, Any]:
         _line("Drawdown", marks.times, -drawdowns(marks.equity) * 100, "loss", "y2", "%{y:.2f} %")
         | {"fill": "tozeroy", "showlegend": False},
     ]
+    trips = _trips(results)
     for index, instrument in enumerate(instruments):
         times, values = results.prices.get(instrument, (np.empty(0, np.int64), np.empty(0)))
         limit = min(MAX_POINTS, MAX_PRICE_POINTS // len(instruments))
@@ -81,6 +92,9 @@ def figure(results: Results, trades: Sequence[Listed]) -> dict[str, Any]:
         curve = _line("Price", *thin, "price", "y3", "%{y:,.6~f}") | {"showlegend": False}
         shown = {"visible": index == 0, "meta": {"instrument": instrument}}
         traces += [trace | shown for trace in (curve, *_held_lines(own_trades), *_markers(own_trades))]
+        own_trips = [trip for trip in trips if trip.key in (instrument, trip.book)]
+        traces += [trace | shown for trace in _trip_markers(own_trips, marks.times, marks.equity, "y")]
+        traces += [trace | shown for trace in _trip_markers(own_trips, times, values, "y3")]
     worth = np.concatenate((marks.equity, results.held))
     log = bool(worth.min() > 0 and worth.max() > LOG_FROM * worth.min())
     return {"traces": traces, "layout": _layout(results), "log": log}
@@ -133,6 +147,44 @@ def _line(name: str, times: Ints, values: Floats, colour: str, axis: str, form: 
         "line": {"color": colour, "width": 2 if colour == "book" else 1.25},
         "hovertemplate": f"{name} {form}<br>%{{x|%Y-%m-%d %H:%M}}<extra></extra>",
     }
+
+
+def _trips(results: Results) -> list[BreakerTripped]:
+    """Return the events that opened a breaker, without those that only extended one."""
+    trips, actions = [], dict[tuple[str, str], str]()
+    events: Iterable[BreakerTripped | BreakerReset] = results.run.events("risk-decisions", BreakerTripped, BreakerReset)
+    for event in events:
+        if not isinstance(event, BreakerTripped):
+            actions.pop((event.rule, event.key), None)
+        elif actions.get((event.rule, event.key)) != event.action:
+            actions[event.rule, event.key] = event.action
+            trips.append(event)
+    return trips
+
+
+def _trip_markers(trips: Sequence[BreakerTripped], times: Ints, values: Floats, axis: str) -> list[Trace]:
+    """Mark trips on a curve, with one trace per action."""
+    traces = []
+    for action, (name, symbol, colour) in _TRIP_MARKS.items():
+        own = [trip for trip in trips if trip.action == action]
+        if own and len(times):
+            at = [trip.observed_at for trip in own[:MAX_TRIPS]]
+            traces.append(
+                {
+                    "type": "scatter",
+                    "mode": "markers",
+                    "name": name if len(own) <= MAX_TRIPS else f"{name} (first {MAX_TRIPS} of {len(own):,})",
+                    "x": [each // NS_PER_MS for each in at],
+                    "y": [float(f"{value:.8g}") for value in np.interp(at, times, values).tolist()],
+                    "yaxis": axis,
+                    "marker": {"color": colour, "symbol": symbol, "size": 10, "line": {"width": 2}},
+                    "text": ["<br>".join(map(escape, _wrapped(describe(trip)))) for trip in own[:MAX_TRIPS]],
+                    "hovertemplate": "%{text}<extra></extra>",
+                    "legendgroup": action,
+                    "showlegend": axis == "y",
+                }
+            )
+    return traces
 
 
 def _held_lines(trades: Sequence[Listed]) -> list[Trace]:

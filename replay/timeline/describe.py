@@ -10,6 +10,7 @@ from quorum.agents.consensus import takes_side
 from quorum.replay.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.lessons import name_of
+from quorum.schemas.book.breakers import BREAKERS, EFFECTS
 from quorum.schemas.events import (
     accounting,
     control,
@@ -26,7 +27,6 @@ from quorum.schemas.events import (
 from quorum.schemas.events.market import FundingSettled
 
 MAX_CHARS = 400
-_BREAKER_UNITS = {"drawdown": " %", "daily_loss": " %", "flash_move": " %", "losing_streak": "", "model_outage": ""}
 _NO_SIGNAL = {
     "disagreement": "the models disagree",
     "no_quorum": "too few models answered",
@@ -105,14 +105,16 @@ def _confirmation(e: decisions.ConfirmationRequested) -> str:
     trade = f"{e.side} {e.quantity:f} {e.instrument} ({number(e.notional)})"
     if e.closes:
         trade += ", which closes the position," if e.target == "flat" else f", after closing the {e.closes:f} held,"
-    return f"A person must confirm the trade to {trade} by {moment(e.expires_at)} UTC"
+    why = f", because the {_words(e.breaker)} breaker is open" if e.breaker else ""
+    return f"A person must confirm the trade to {trade} by {moment(e.expires_at)} UTC{why}"
 
 
 def _breaker(e: decisions.BreakerTripped) -> str:
-    unit = _BREAKER_UNITS.get(e.rule)
+    unit = BREAKERS[e.rule].unit if e.rule in BREAKERS and not e.reason else None
     measured = "" if unit is None else f" at {round(e.value, 2):g}{unit} (limit {e.limit:g}{unit})"
     until = f"{moment(e.until)} UTC" if e.until else "an operator resumes the book"
-    return _with(f"The {_words(e.rule)} breaker tripped{measured} and blocks entries until {until}", e.reason)
+    effect = EFFECTS[e.action] + ("; it stays open" if e.action == "alert" else "")
+    return _with(f"The {_words(e.rule)} breaker tripped{measured} and {effect} until {until}", e.reason)
 
 
 def _order(e: execution.OrderRequested) -> str:

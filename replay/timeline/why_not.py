@@ -85,7 +85,7 @@ def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obs
         opens = moment(calendar.next_open(state.at))
         yield Obstacle("risk", f"The venue is closed until {opens} UTC.", setting="risk.hours")
     for breaker in state.breakers:
-        if breaker.key in (state.book, instrument.id):
+        if breaker.key in (state.book, instrument.id) and breaker.action != "alert":
             yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, "breakers")
 
 

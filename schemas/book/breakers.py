@@ -1,21 +1,112 @@
-"""The `breakers` section of a book."""
+"""The table of circuit breakers, and the `breakers` section of a book."""
 
 from __future__ import annotations
 
-from quorum.schemas.book.settings import Count, Minutes, Percent, Section
+from collections.abc import Iterable, Iterator
+from typing import Annotated, Literal, NamedTuple
+
+from quorum.schemas.book.settings import Count, Minutes, Percent, Seconds, Section, within
+from quorum.schemas.events.decisions import Breaker, BreakerAction
+
+Reset = Literal["operator", "day_end", "cooldown"]
+Rate = Annotated[float, within(0.0001, 99.9999, always=True)]
+"""In percent. No rate exceeds 100, so such a limit would never trip."""
+BasisPoints = Annotated[float, within(0.0001, 1_000_000, always=True)]
+Window = Annotated[int, within(1, 1_000, always=True)]
+
+EFFECTS: dict[BreakerAction, str] = {
+    "stop": "blocks entries",
+    "close": "closes positions and blocks entries",
+    "ask": "holds entries for confirmation",
+    "alert": "blocks nothing",
+}
+
+
+class Row(NamedTuple):
+    """A breaker that a book turns on by setting its limit. The book may choose another action and reset."""
+
+    setting: str
+    unit: str
+    scope: Literal["book", "instrument"]
+    action: BreakerAction
+    reset: Reset
+    is_silent: bool = False
+    """Whether it raises an alert only if the book names its action. Old logs have no such alerts."""
+
+
+BREAKERS: dict[Breaker, Row] = {
+    "drawdown": Row("max_drawdown_pct", " %", "book", "stop", "operator", is_silent=True),
+    "daily_loss": Row("max_daily_loss_pct", " %", "book", "stop", "day_end", is_silent=True),
+    "rolling_loss": Row("max_24h_loss_pct", " %", "book", "alert", "day_end"),
+    "losing_streak": Row("max_losing_streak", "", "book", "stop", "cooldown", is_silent=True),
+    "flash_move": Row("flash_move_pct", " %", "instrument", "stop", "cooldown", is_silent=True),
+    "fast_move": Row("max_move_pct", " %", "instrument", "ask", "cooldown"),
+    "spread": Row("max_spread_bps", " bps", "instrument", "stop", "cooldown"),
+    "data_gap": Row("max_data_gap_s", " s", "instrument", "stop", "cooldown"),
+    "slippage": Row("max_slippage_bps", " bps", "instrument", "stop", "cooldown"),
+    "rejected_orders": Row("max_rejected_orders_pct", " %", "book", "stop", "cooldown"),
+    "model_outage": Row("max_failed_votes", "", "book", "stop", "cooldown", is_silent=True),
+    "failed_verdicts": Row("max_failed_verdicts_pct", " %", "book", "stop", "cooldown"),
+    "disagreement": Row("max_disagreement_pct", " %", "book", "alert", "cooldown"),
+}
+"""The other breakers guard the system itself. They are always on, and stop the whole book."""
 
 
 class BreakerSettings(Section, frozen=True, kw_only=True):
     """Circuit breakers. A breaker without a limit is off."""
 
     max_drawdown_pct: Percent | None = None
-    """Maximum loss from the highest equity. Only an operator can reset this breaker."""
+    """Maximum loss from the highest equity."""
     max_daily_loss_pct: Percent | None = None
-    """Maximum loss since midnight UTC. Resets at the next midnight."""
+    """Maximum loss since midnight UTC."""
     max_losing_streak: Count | None = None
     flash_move_pct: Percent | None = None
-    """Move from one bar's close to the next that halts the instrument."""
+    """Maximum move from one bar's close to the next."""
     max_failed_votes: Count | None = None
     """Maximum number of consecutive questions without a usable answer."""
     cooldown_min: Minutes = 60
-    """Time until a breaker resets after a losing streak, a flash move or a model outage."""
+    """Time from the last breach until a breaker with the reset `cooldown` resets."""
+    max_24h_loss_pct: Percent | None = None
+    """Maximum loss from the highest equity of the last 24 hours."""
+    max_move_pct: Percent | None = None
+    """Maximum fall from the high, or rise from the low, of the last `move_window_min` minutes."""
+    move_window_min: Minutes = 5
+    max_spread_bps: BasisPoints | None = None
+    max_data_gap_s: Seconds | None = None
+    """Maximum time without market data while the market is open."""
+    max_slippage_bps: BasisPoints | None = None
+    """Maximum by which a fill may be worse than its order's trigger, its limit, or the price when it was sent."""
+    max_rejected_orders_pct: Rate | None = None
+    max_failed_verdicts_pct: Rate | None = None
+    max_disagreement_pct: Rate | None = None
+    rate_window: Window = 20
+    """Number of the latest orders, verdicts or votes that the three rates are taken over."""
+    actions: dict[str, BreakerAction] = {}
+    """By breaker, where it differs from the table. So is `resets`."""
+    resets: dict[str, Reset] = {}
+
+    def limit(self, rule: Breaker) -> float | None:
+        """Return a breaker's limit; None if it is off or has none."""
+        return getattr(self, BREAKERS[rule].setting) if rule in BREAKERS else None
+
+    def uses(self, rules: Iterable[Breaker]) -> bool:
+        """Return whether any of these breakers is on."""
+        return any(map(self.limit, rules))
+
+    def action(self, rule: Breaker) -> BreakerAction:
+        """Return what a breaker does while it is open."""
+        return self.actions.get(rule, BREAKERS[rule].action) if rule in BREAKERS else "stop"
+
+    def reset(self, rule: Breaker) -> Reset | None:
+        """Return how a breaker resets; None if it is not in the table."""
+        return self.resets.get(rule, BREAKERS[rule].reset) if rule in BREAKERS else None
+
+    def contradictions(self) -> Iterator[tuple[str, str]]:
+        """Yield each action and reset that could have no effect: the field, and what is wrong with it."""
+        settings: dict[str, str] = {rule: row.setting for rule, row in BREAKERS.items()}
+        for field, chosen in (("actions", self.actions), ("resets", self.resets)):
+            for rule in chosen:
+                if rule not in settings:
+                    yield f"breakers.{field}.{rule}", f"is no breaker that can be set; use one of {', '.join(settings)}"
+                elif getattr(self, settings[rule]) is None:
+                    yield f"breakers.{field}.{rule}", f"that breaker is off; set {settings[rule]} or remove this"

@@ -33,6 +33,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if book.risk.order_quantity is not None and book.risk.sizing != "fixed_fraction":
         yield "risk.sizing", "has no effect while risk.order_quantity fixes the size; remove one of them"
     yield from _memory_contradictions(book)
+    yield from book.breakers.contradictions()
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
     yield from _exit_contradictions(book)

@@ -156,13 +156,25 @@ risk:  # percentages are of equity
   may_fall_to: {{}}  # the same for lower bounds, which can otherwise only be raised
   code: null  # file with your own risk rules and breakers (docs/own-risk.md)
 
-breakers:  # block new risk, never exits or stops; null: off
+breakers:  # never block exits or stops; null: off (docs/breakers.md)
   max_drawdown_pct: 20.0  # from peak equity; an operator must resume
-  max_daily_loss_pct: 5.0  # since midnight UTC; resets at the next midnight
+  max_daily_loss_pct: 2.0  # since midnight UTC; resets at the next midnight
   max_losing_streak: 8  # losing trades in a row
   flash_move_pct: {flash_move_pct}  # move within one bar; halts the instrument
   max_failed_votes: 20  # questions in a row without a usable answer
-  cooldown_min: {cooldown_min}  # pause after a losing streak, a flash move or an outage
+  cooldown_min: {cooldown_min}  # from the last breach to the reset
+  max_24h_loss_pct: 5.0  # from the highest equity of the last 24 hours; alerts
+  max_move_pct: 10.0  # within the window; a person must then confirm entries
+  move_window_min: 5  # minutes that this move is measured over
+  max_spread_bps: null  # from bid to ask; needs quotes
+  max_data_gap_s: null  # time without prices while the market is open
+  max_slippage_bps: null  # a fill worse than its expected price
+  max_rejected_orders_pct: 25.0  # of the latest orders
+  max_failed_verdicts_pct: null  # of the latest verdicts
+  max_disagreement_pct: null  # of the latest votes; alerts
+  rate_window: 20  # how many orders, verdicts or votes are the latest
+  actions: {{}}  # by breaker: stop, close, ask or alert, as in {{drawdown: close}}
+  resets: {{}}  # by breaker: operator, day_end or cooldown
 
 rag:  # holds entries back if similar trades lost (docs/memory.md); off until you set one of these
   # min_similar_trades: 3  # with fewer, the entry passes

@@ -5,6 +5,8 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Annotated, Literal
 
+from msgspec.structs import force_setattr
+
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.execution import ExitKind, Side
 from quorum.schemas.events.verdicts import Action
@@ -44,7 +46,18 @@ Breaker = Literal[
     "rule",
     "custom",
     "custom_failed",
+    "rolling_loss",
+    "fast_move",
+    "spread",
+    "data_gap",
+    "slippage",
+    "rejected_orders",
+    "failed_verdicts",
+    "disagreement",
 ]
+BreakerAction = Literal["stop", "close", "ask", "alert"]
+HALTING: tuple[BreakerAction, ...] = ("stop", "close")
+"""Actions under which nothing is opened."""
 
 
 class NewsVetted(Event, frozen=True, kw_only=True):
@@ -315,9 +328,9 @@ class TradeRejected(Event, frozen=True, kw_only=True):
 
 
 class BreakerTripped(Event, frozen=True, kw_only=True):
-    """A circuit breaker tripped: no new risk until `until`.
+    """A circuit breaker tripped or was extended. Its `action` holds until `until`.
 
-    `key` is the book, or the instrument if only that is halted.
+    `key` is the book, or the instrument if only that is affected.
     """
 
     rule: Breaker
@@ -326,7 +339,15 @@ class BreakerTripped(Event, frozen=True, kw_only=True):
     until: TimeOrZero
     """When the breaker resets by itself; 0 if only an operator can reset it."""
     reason: Label = ""
-    """For `custom` and `custom_failed`: the function in `risk.code`, and its reason or its error."""
+    """For `custom` and `custom_failed`: the function in `risk.code`, and its reason or its error. Else why the
+    breaker was extended without a breach."""
+    action: BreakerAction = "stop"
+    """`stop` blocks entries, `close` also closes positions, `ask` has a person confirm entries, `alert` only warns."""
+
+    def __post_init__(self) -> None:
+        """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
+        if self.action == "stop":
+            force_setattr(self, "action", "stop")
 
 
 class BreakerReset(Event, frozen=True, kw_only=True):
@@ -334,10 +355,17 @@ class BreakerReset(Event, frozen=True, kw_only=True):
 
     rule: Breaker
     reason: Literal["cooldown", "new_day", "operator", "caught_up"]
+    action: BreakerAction = "stop"
+    """The action that ends."""
+
+    def __post_init__(self) -> None:
+        """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
+        if self.action == "stop":
+            force_setattr(self, "action", "stop")
 
 
 class ConfirmationRequested(Event, frozen=True, kw_only=True):
-    """A person must confirm this trade before `expires_at`, because it is large or its request says so."""
+    """A person must confirm this trade before `expires_at`, because of its size, its request or a breaker."""
 
     instrument: Name
     proposal: Name
@@ -351,3 +379,5 @@ class ConfirmationRequested(Event, frozen=True, kw_only=True):
     """Set for a manual trade. If it is `flat`, then `side`, `quantity` and `notional` are those of the exit."""
     closes: DecimalSize | None = None
     """Quantity of the present position that a manual trade closes once it is confirmed."""
+    breaker: Label = ""
+    """The open breaker that has a person confirm entries, if there is one."""

@@ -293,10 +293,8 @@ def show_book(host: ShownBook) -> None:
     book = desk.book
     for gauge in (BREAKER, POSITION):
         _remove(gauge, {book.name})
-    for rule in desk.breakers.state.tripped:
-        BREAKER.labels(book.name, book.name, rule).set(1)
-    for instrument_id in desk.breakers.state.halted:
-        BREAKER.labels(book.name, instrument_id, "flash_move").set(1)
+    for trip in desk.breakers.state.open:
+        BREAKER.labels(book.name, trip.instrument or book.name, trip.rule).set(trip.action != "alert")
     for index, instrument in enumerate(book.instruments):
         POSITION.labels(book.name, instrument.id).set(float(desk.portfolio.quantity(index)))
 
@@ -368,7 +366,7 @@ def _position(event: PositionChanged) -> None:
 
 
 def _tripped(event: BreakerTripped) -> None:
-    BREAKER.labels(event.book, event.key, event.rule).set(1)
+    BREAKER.labels(event.book, event.key, event.rule).set(event.action != "alert")
 
 
 def _reset(event: BreakerReset) -> None:

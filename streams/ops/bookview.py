@@ -13,7 +13,7 @@ from quorum.agents.rules.money import ZERO, plain, subtract
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
-from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
+from quorum.schemas.events.decisions import BreakerAction, ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
@@ -74,6 +74,8 @@ class BookView(msgspec.Struct, kw_only=True):
     positions: dict[str, Decimal] = {}
     breakers: dict[str, int] = {}
     """Open breakers as `rule` or `rule INSTRUMENT`, each with its reset time in ns; 0 if an operator must reset it."""
+    breaker_actions: dict[str, BreakerAction] = {}
+    """What each of them does."""
     orders: dict[str, OrderRequested] = {}
     """Working orders by id."""
     confirmations: dict[str, ConfirmationRequested] = {}

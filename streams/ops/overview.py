@@ -187,9 +187,11 @@ class Overview:
 
     def on_breaker_tripped(self, view: BookView, event: BreakerTripped) -> None:
         view.breakers[_breaker(event)] = event.until
+        view.breaker_actions[_breaker(event)] = event.action
 
     def on_breaker_reset(self, view: BookView, event: BreakerReset) -> None:
         view.breakers.pop(_breaker(event), None)
+        view.breaker_actions.pop(_breaker(event), None)
 
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
         if event.id not in self._closed:

@@ -174,6 +174,8 @@ def test_restarts_change_neither_answers_nor_state(script: Script, seed: int) ->
 
 def mute_breakers(desk: Desk) -> None:
     desk.breakers.limits.fill(inf)
+    if desk.market_watch:
+        desk.market_watch.limits.fill(inf)
 
 
 def mute_strategy(desk: Desk) -> None:

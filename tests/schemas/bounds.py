@@ -195,7 +195,7 @@ MAY_BE_EMPTY = """
     RulesChanged.reason RulesChanged.signature BookChangeRequested.deployment BookChangeRequested.signature
     BookRetirementRequested.deployment BookRetirementRequested.signature HistoryGiven.deployment
     HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason RuleFailed.error
-    TradeProposed.reason TradeProposed.consensus TradeRejected.reason
+    ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error
     RecordRefused.reason InstructionPart.text TextPart.source TextPart.text BookChangeRequested.reason
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version

@@ -178,6 +178,8 @@ class Checker:
         return [order for order in self.orders.values() if order.request.instrument == instrument]
 
     def _halt(self, what: str, event: Event) -> None:
+        if isinstance(event, BreakerTripped) and event.action in ("ask", "alert"):
+            return
         key = event.key if isinstance(event, BreakerTripped) else self.book.name
         self.halts.append(Halt(what, key, event.observed_at, event.seq))
 

@@ -97,7 +97,11 @@ def _ends(event: Event, entry: TradeApproved, checker: Checker) -> bool:
         return order.approval == entry.id and order.reduce_only
     return (
         isinstance(event, BookPaused | KillSwitchPulled)
-        or (isinstance(event, BreakerTripped) and event.key in (entry.instrument, entry.book))
+        or (
+            isinstance(event, BreakerTripped)
+            and event.action != "alert"
+            and event.key in (entry.instrument, entry.book)
+        )
         or (isinstance(event, TradeWithdrawn) and event.request == entry.request)
         or (isinstance(event, ScheduleEnded) and event.approval == entry.id)
     )

@@ -10,6 +10,7 @@ from quorum.schemas.events.control import BacklogFound, BookPaused, KillSwitchPu
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from tests.simulation.breakers import breaker_scenario_of, ignored_actions
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, run, scenario_of
 
@@ -26,6 +27,12 @@ def test_no_hostile_market_breaks_a_risk_invariant(seed: int) -> None:
     """`python -m benchmarks.hostile --runs 1 --show --seed SEED` prints every event of a failed run."""
     finished = came_of(seed)
     assert violations(finished.scenario.book, finished.events) == []
+
+
+@pytest.mark.parametrize("seed", range(15))
+def test_breakers_do_what_their_actions_say_in_hostile_markets(seed: int) -> None:
+    finished = run(breaker_scenario_of(seed))
+    assert [*violations(finished.scenario.book, finished.events), *ignored_actions(finished)] == []
 
 
 def test_the_seeds_cover_commands_breakers_and_order_outcomes() -> None:

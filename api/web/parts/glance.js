@@ -52,6 +52,8 @@ export function haltNote(book, { halt, failure }) {
 /** Build the row of figures. Without `health`, the age of the data is as of the state's own time. */
 export function figures(book, state, health) {
   const { max_drawdown_pct: limit, model_budget_today_usd: budget, breakers } = state;
+  const isHeld = breakers.some((breaker) => breaker.action !== "alert");
+  const named = ({ rule, action }) => format.words(rule) + (action && action !== "stop" ? ` (${action})` : "");
   const oldest = Math.min(...state.instruments.map((each) => each.priced_at ?? 0));
   const age = health ? health.data_age_ns : oldest ? state.at - oldest : null;
   const shownAge = age === null ? "No data" : format.duration(age / format.NS_PER_S);
@@ -60,8 +62,8 @@ export function figures(book, state, health) {
     tile(health ? "PnL today" : "PnL that day", gain(state.pnl_today), "since 00:00, after fees"),
     tile("Drawdown", format.percent(state.drawdown_pct),
       limit === null ? "no limit" : [gauge("Drawdown", state.drawdown_pct, limit), `limit ${format.exact(limit)} %`]),
-    tile("Open breakers", h("span", { class: breakers.length > 0 && "down" }, breakers.length || "None"),
-      breakers.map((breaker) => whyLink(breaker, format.words(breaker.rule), book))),
+    tile("Open breakers", h("span", { class: isHeld && "down" }, breakers.length || "None"),
+      breakers.map((breaker) => whyLink(breaker, named(breaker), book))),
     tile("Age of data", h("span", { class: health?.is_stale && "down" }, shownAge),
       health?.is_stale ? "stale" : "since the last price"),
     tile(health ? "Model cost today" : "Model cost that day", format.fixed(state.model_cost_today_usd),

@@ -21,8 +21,9 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     assert {each.order.id: (each.filled, each.is_canceling) for each in state.orders} == {
         id: (order.filled, order.canceling) for id, order in desk.orders.state.working.items()
     }
-    assert {each.rule: each.until for each in state.breakers if each.key == name} == breakers.tripped
-    assert {each.key: each.until for each in state.breakers if each.key != name} == breakers.halted
+    assert {(each.rule, each.key): (each.until, each.action) for each in state.breakers} == {
+        (trip.rule, trip.instrument or name): (trip.until, trip.action) for trip in breakers.open
+    }
     assert {each.id for each in state.confirmations} == set(risk.state.waiting)
     assert (state.halt is not None) == (risk.state.paused or risk.state.killed)
     assert state.changed_limits == risk.state.rules

@@ -1,4 +1,4 @@
-"""Circuit breakers: rules that block new risk for a while, no matter what the models say. Exits and stops keep working.
+"""Measures the breakers that every book has, and resets all breakers when their time is up or an operator says so.
 
 Drawdown and daily loss are checked against equity at every price, flash moves at every closed bar. Losing trades and
 failed votes in a row are counted from events. Another flash move, losing streak or model outage extends its breaker. A
@@ -8,13 +8,13 @@ broken invariant also trips a breaker, and so does a backlog, because all data i
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from decimal import Decimal
 from math import inf
 
 import msgspec
 import numpy as np
 
-from quorum.agents.agent import NEVER, Agent, Handler, State
+from quorum.agents.agent import NEVER, Handler
+from quorum.agents.breakers.board import Board, BreakersState, OpenTrade, Trip, midnight_after
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.invariants import broken_by, implausible, misadjusted
@@ -27,8 +27,6 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BacklogFound, BookResumed, ClockTicked
 from quorum.schemas.events.decisions import (
     Breaker,
-    BreakerReset,
-    BreakerTripped,
     ConsensusFailed,
     ConsensusReached,
     RuleFailed,
@@ -37,42 +35,8 @@ from quorum.schemas.events.execution import Booking, OrderFilled, PositionAdjust
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound
 
-_RESETS = {"daily_loss": "new_day", "backlog": "caught_up"}
-"""Reasons for an automatic reset other than a cooldown."""
 
-
-class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
-    """A round trip in progress, from flat or a reversal until the position is closed or reversed."""
-
-    side: int = 0
-    """1 long, -1 short, 0 flat."""
-    pnl: Decimal = ZERO
-    """Realized PnL less fees. The fee of a fill that reverses the position belongs to the trade that it ends."""
-
-
-class BreakersState(State, kw_only=True):
-    """`due` is the time of the next reset or midnight."""
-
-    prices: np.ndarray
-    """float64[instruments]: last prices."""
-    marks: np.ndarray
-    """float64[2]: highest equity, and equity at midnight."""
-    tripped: dict[Breaker, int]
-    """Open breakers of the whole book: rule to the time at which it resets, or 0 if an operator must reset it."""
-    halted: dict[str, int]
-    """Instruments under a flash halt, to the time at which it ends. The halt continues if the instrument leaves the
-    book."""
-    midnight: int = NEVER
-    """Start of the next day, in ns; NEVER until the first clock tick."""
-    trades: list[OpenTrade]
-    """Current round trip, by instrument."""
-    losing_streak: int = 0
-    failed_votes: int = 0
-    is_new_day: bool = False
-    """Whether a new day has begun since the daily loss breaker tripped, so that a loss on that day trips it again."""
-
-
-class Breakers(Agent[BreakersState]):
+class Breakers(Board):
     """Trips and resets the circuit breakers."""
 
     name = "breakers"
@@ -84,8 +48,6 @@ class Breakers(Agent[BreakersState]):
         state = BreakersState(
             prices=np.zeros(n),
             marks=np.full(2, float(book.cash)),
-            tripped={},
-            halted={},
             trades=[OpenTrade() for _ in range(n)],
         )
         super().__init__(book, state)
@@ -109,12 +71,10 @@ class Breakers(Agent[BreakersState]):
 
     def _open_until(self, rule: Breaker) -> int:
         """Return the time until which breaches are ignored: 0 if the breaker is closed, NEVER if it must be reset."""
-        until = self.state.tripped.get(rule, 0)
-        is_firm = rule == "drawdown" or not self.state.is_new_day
-        return NEVER if rule in self.state.tripped and is_firm else until
-
-    def _restored(self) -> None:
-        self._settle()
+        trip = self.find(rule)
+        if trip is None:
+            return 0
+        return trip.until if rule == "daily_loss" and trip.until and self.state.is_new_day else NEVER
 
     def adapt(self, before: Book) -> None:
         """Keep losses the same in percent when cash is deposited or withdrawn. Measure a new limit from here on.
@@ -123,7 +83,7 @@ class Breakers(Agent[BreakersState]):
         """
         state, paid = self.state, float(subtract(self.book.cash, before.cash))
         state.prices[:] = self._portfolio.prices  # not maintained while no limit was set
-        equity = equity_of(state.prices, self._portfolio.exposures, self._portfolio.cash_float)
+        equity = self._equity()
         if paid and equity > 0.0:
             state.marks *= (equity + paid) / equity
         if before.breakers.max_drawdown_pct is None:
@@ -147,12 +107,6 @@ class Breakers(Agent[BreakersState]):
             BacklogFound: self.on_backlog_found,
         }
 
-    def halts(self, index: int) -> str:
-        """Return the open breaker that blocks new risk on the `index`-th instrument, or an empty string."""
-        if self.state.tripped:
-            return next(iter(self.state.tripped))
-        return "flash_move" if self.book.instruments[index].id in self.state.halted else ""
-
     def drawdown_pct(self) -> float:
         """Return how far equity is below its peak. The peak is maintained only if `max_drawdown_pct` is set."""
         return fall_pct(self._equity(), self.state.marks.item(PEAK))
@@ -171,19 +125,14 @@ class Breakers(Agent[BreakersState]):
 
         `move` is the return of the event's bar, as a fraction. `equity` is the equity that was checked.
         """
-        state, limits = self.state, self._limits
-        now = event.observed_at
+        state = self.state
         if bits & DRAWDOWN:
-            yield self._trip(event, "drawdown", limits.drawdown, fall_pct(equity, float(state.marks[PEAK])), 0)
+            yield from self._trip(event, "drawdown", fall_pct(equity, float(state.marks[PEAK])))
         if bits & DAILY_LOSS:
-            fall = fall_pct(equity, float(state.marks[DAY_START]))
-            yield self._trip(event, "daily_loss", limits.daily_loss, fall, _midnight_after(now))
             state.is_new_day = False
+            yield from self._trip(event, "daily_loss", fall_pct(equity, float(state.marks[DAY_START])))
         if bits & FLASH_MOVE:
-            until = now + self.book.breakers.cooldown_min * NS_PER_MIN
-            state.halted[event.key] = until
-            yield self._tripped_event(event, "flash_move", limits.move, 100.0 * abs(move), until, event.key)
-        self._settle()
+            yield from self._trip(event, "flash_move", 100.0 * abs(move), event.key)
 
     # Events
 
@@ -191,28 +140,44 @@ class Breakers(Agent[BreakersState]):
         """Start a new day at midnight, and reset breakers whose time is up."""
         state, now = self.state, event.observed_at
         if state.midnight == NEVER:
-            state.midnight = _midnight_after(now)
+            state.midnight = midnight_after(now)
             self._settle()
         return () if now < state.due else self._on_due(event)
 
     def _on_due(self, event: ClockTicked) -> Iterator[Event]:
         state, now = self.state, event.observed_at
         if now >= state.midnight:
-            state.midnight, state.is_new_day = _midnight_after(now), True
-            state.marks[DAY_START] = equity_of(state.prices, self._portfolio.exposures, self._portfolio.cash_float)
-        for rule, until in list(state.tripped.items()):
-            if 0 < until <= now:
-                del state.tripped[rule]
-                yield self.emit(BreakerReset, event, rule=rule, reason=_RESETS.get(rule, "cooldown"))
-        for key, until in list(state.halted.items()):
-            if until <= now:
-                del state.halted[key]
-                yield self.emit(BreakerReset, event, key, rule="flash_move", reason="cooldown")
+            state.midnight, state.is_new_day = midnight_after(now), True
+            state.marks[DAY_START] = self._equity()
+        for trip in list(state.open):
+            if 0 < trip.until <= now:
+                yield self._extend(event, trip) or self._expire(event, trip)
         self._settle()
+
+    def _extend(self, event: ClockTicked, trip: Trip) -> Event | None:
+        """Extend a breaker whose time is up if its limit has been broken since, or if it has a position to close."""
+        now, rule, again = event.observed_at, trip.rule, trip.again
+        is_same_day = rule == "daily_loss" and self.book.breakers.reset(rule) == "cooldown"
+        if is_same_day and self.daily_loss_pct() > self._limits.daily_loss:
+            again = now, self.daily_loss_pct()
+        if again and not 0 < (until := self._until(rule, again[0])) <= now:
+            return self._open(event, Trip(rule, trip.instrument, until, trip.action), again[1])
+        held = (self._orders.most(k) for k in self.index_of.values() if self._covers(trip, k))
+        if trip.action == "close" and any(held):
+            extended = self._open(event, Trip(rule, trip.instrument, self._cooled(now), "close"))
+            return msgspec.structs.replace(extended, reason="a position is still closing")
+        return None
+
+    def _expire(self, event: ClockTicked, trip: Trip) -> Event:
+        if trip.rule == "drawdown":  # a flat book would never get back within the limit
+            self.state.marks[PEAK] = self._equity()
+        if trip.rule == "backlog":
+            return self._reset(event, trip, "caught_up")
+        return self._reset(event, trip, "new_day" if self.book.breakers.reset(trip.rule) == "day_end" else "cooldown")
 
     def begin_day(self, now: int) -> None:
         """Set the midnight after `now` as the next one. A scan has already recorded the equity at the last midnight."""
-        self.state.midnight, self.state.is_new_day = _midnight_after(now), True
+        self.state.midnight, self.state.is_new_day = midnight_after(now), True
         self._settle()
 
     def on_position_changed(self, event: PositionChanged) -> list[Event]:
@@ -233,7 +198,7 @@ class Breakers(Agent[BreakersState]):
 
     def _on_broken(self, event: Event, broken: str) -> list[Event]:
         """Block new positions until an operator resumes the book, if `broken` describes a problem."""
-        if not broken or "invariant" in self.state.tripped:
+        if not broken or self.find("invariant"):
             return []
         text = f"{event.key}: {broken}; nothing is opened until an operator resumes the book"
         return self._halt(event, "invariant", text)
@@ -253,9 +218,8 @@ class Breakers(Agent[BreakersState]):
 
     def trip_custom(self, cause: Event, rule: Breaker, reason: str, until: int) -> Event:
         """Trip a breaker for a function in `risk.code`. The functions share it, so the longest halt counts."""
-        before = self.state.tripped.get(rule, until)
-        tripped = self._trip(cause, rule, 0, 0, max(until, before) if until and before else 0)
-        self._settle()
+        before = trip.until if (trip := self.find(rule)) else until
+        tripped = self._open(cause, Trip(rule, "", max(until, before) if until and before else 0))
         return msgspec.structs.replace(tripped, reason=reason)
 
     def on_stray_fill(self, event: Booking) -> list[Event]:
@@ -276,9 +240,7 @@ class Breakers(Agent[BreakersState]):
     def _halt(self, event: Event, rule: Breaker, text: str) -> list[Event]:
         """Raise a critical alert, and trip a breaker that only an operator can reset."""
         alert = self.emit(AlertRaised, event, event.key, severity="critical", text=text)
-        tripped = self._trip(event, rule, 0, 0, 0)
-        self._settle()
-        return [alert, tripped]
+        return [alert, self._open(event, Trip(rule, "", 0))]
 
     def _count_trade(self, event: PositionChanged) -> list[Event]:
         """Count consecutive losing trades, after fees. A trade ends when its position is closed or reversed."""
@@ -296,9 +258,7 @@ class Breakers(Agent[BreakersState]):
         state.losing_streak = state.losing_streak + 1 if trade.pnl < ZERO else 0
         if limit is not None and state.losing_streak >= limit:
             streak, state.losing_streak = state.losing_streak, 0
-            tripped = self._trip(event, "losing_streak", limit, streak, self._cooled(event))
-            self._settle()
-            return [tripped]
+            return self._trip(event, "losing_streak", streak)
         return []
 
     def on_consensus_reached(self, event: ConsensusReached) -> tuple[Event, ...]:
@@ -315,51 +275,30 @@ class Breakers(Agent[BreakersState]):
             self.state.failed_votes += 1
             if self.state.failed_votes >= limit:
                 failed, self.state.failed_votes = self.state.failed_votes, 0
-                yield self._trip(event, "model_outage", limit, failed, self._cooled(event))
-                self._settle()
+                yield from self._trip(event, "model_outage", failed)
 
     def on_backlog_found(self, event: BacklogFound) -> Iterator[Event]:
         """Block new positions on data observed before `until`. Other breakers still check it: the losses were real."""
-        until = max(event.until, self.state.tripped.get("backlog", 0))
+        before = self.find("backlog")
+        until = max(event.until, before.until if before else 0)
         if until > event.observed_at:
-            yield self._trip(event, "backlog", 0, (until - event.observed_at) / NS_PER_S, until)
-            self._settle()
+            yield self._open(event, Trip("backlog", "", until), (until - event.observed_at) / NS_PER_S)
 
     def on_book_resumed(self, event: BookResumed) -> Iterator[Event]:
         """Reset every breaker except the backlog's. Drawdown and daily loss are measured from here on."""
         state = self.state
-        for rule in [rule for rule in state.tripped if rule != "backlog"]:
-            del state.tripped[rule]
-            yield self.emit(BreakerReset, event, rule=rule, reason="operator")
-        for key in list(state.halted):
-            del state.halted[key]
-            yield self.emit(BreakerReset, event, key, rule="flash_move", reason="operator")
-        equity = equity_of(state.prices, self._portfolio.exposures, self._portfolio.cash_float)
-        state.marks[PEAK] = state.marks[DAY_START] = equity
+        for trip in [trip for trip in state.open if trip.rule != "backlog"]:
+            yield self._reset(event, trip, "operator")
+        state.marks[PEAK] = state.marks[DAY_START] = self._equity()
         self._settle()
-
-    def _cooled(self, event: Event) -> int:
-        return event.observed_at + self.book.breakers.cooldown_min * NS_PER_MIN
-
-    def _trip(self, cause: Event, rule: Breaker, limit: float, value: float, until: int) -> Event:
-        self.state.tripped[rule] = until
-        return self._tripped_event(cause, rule, limit, value, until, "")
-
-    def _tripped_event(self, cause: Event, rule: Breaker, limit: float, value: float, until: int, key: str) -> Event:
-        return self.emit(BreakerTripped, cause, key, rule=rule, limit=float(limit), value=float(value), until=until)
 
     def _settle(self) -> None:
         """Update flags and `due` from the open breakers."""
+        super()._settle()
         state = self.state
         self._flags()
-        times = [until for until in (*state.tripped.values(), *state.halted.values()) if until]
         is_marked = NS_PER_DAY % (self.book.mark_every_min * NS_PER_MIN) == 0
         is_watched = self.book.breakers.max_daily_loss_pct is not None
-        self.day_at = state.midnight if is_watched and is_marked and not times else NEVER
+        self.day_at = state.midnight if is_watched and is_marked and state.due == NEVER else NEVER
         if is_watched:
-            times.append(state.midnight)
-        state.due = min(times, default=NEVER)
-
-
-def _midnight_after(now: int) -> int:
-    return (now // NS_PER_DAY + 1) * NS_PER_DAY
+            state.due = min(state.due, state.midnight)

@@ -1,0 +1,43 @@
+"""Keeps instruments flat while a breaker with the action `close` is open.
+
+The strategy closes them as it does after the kill switch: manual positions too, and whatever still fills.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from quorum.agents.agent import Agent, Handler, State
+from quorum.agents.breakers.board import Board
+from quorum.agents.strategy import Strategy
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
+
+
+class Closing(Agent[State]):
+    """Has the strategy close what the breakers close."""
+
+    name = "closing"
+
+    def __init__(self, book: Book, board: Board, strategy: Strategy) -> None:
+        """This agent must be restored after `board` and `strategy`."""
+        super().__init__(book, State())
+        self._board, self._strategy = board, strategy
+        self._closed: dict[str, str] = {}
+
+    def _restored(self) -> None:
+        rules = {name: self._board.closes(k) for name, k in self.index_of.items()}
+        self._closed = {name: f"the {rule} breaker closes the position" for name, rule in rules.items() if rule}
+        self._strategy.keep_out(self.name, self._closed)
+
+    def handlers(self) -> Mapping[type[Event], Handler]:
+        """Return handlers for trips and resets."""
+        return {BreakerTripped: self.on_breaker, BreakerReset: self.on_breaker}
+
+    def on_breaker(self, event: BreakerTripped | BreakerReset) -> Iterable[Event]:
+        """Close the positions that an open breaker covers, and release the other instruments."""
+        if event.action != "close" and not self._closed:
+            return ()
+        self._restored()
+        return [answer for name in self._closed for answer in self._strategy.propose(self.index_of[name], event)]

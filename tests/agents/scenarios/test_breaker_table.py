@@ -1,0 +1,341 @@
+"""Every row of the breakers' table at, below and beyond its limit, with every action and every reset.
+
+The desk is restored from its snapshot before every event, and must answer like one that was never restarted.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, NamedTuple, get_args
+
+import msgspec
+import pytest
+
+from quorum.agents.frame import Frame
+from quorum.agents.pipeline import Desk
+from quorum.agents.running import continued
+from quorum.agents.series.evaluate import NO_CODE
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.decisions import (
+    Breaker,
+    BreakerAction,
+    BreakerReset,
+    BreakerTripped,
+    ConfirmationRequested,
+    ConsensusFailed,
+    TradeApproved,
+    TradeRejected,
+)
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.verdicts import VerdictFailed
+from tests.agents.answers import accepted, canceled, filled, proposal, rejected, vote
+from tests.agents.builders import (
+    BTC,
+    ETH,
+    at,
+    bar,
+    clock,
+    confirm,
+    make_book,
+    make_input,
+    minutes_of,
+    quote,
+    resume,
+    trade,
+)
+from tests.agents.scene import Scene, all_of, cancels, only
+
+DAY = 1440
+RISK = {"order_pct": 50, "max_position_pct": 90, "max_exposure_pct": 200, "max_price_age_s": 10**6}
+
+
+def book_with(risk: dict[str, Any] | None = None, cash: int = 100_000, **breakers: Any) -> Book:
+    settings = {"cooldown_min": 10, "rate_window": 10} | breakers
+    return make_book([BTC, ETH], 0, cash=cash, risk=RISK | (risk or {}), breakers=settings)
+
+
+class Stage(Scene):
+    """A flat book with 100,000 in cash, whose entries are 500 units at a price of 100."""
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(book_with(**settings))
+        self.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
+
+    def send(self, *events: Event) -> list[Event]:
+        answers: list[Event] = []
+        for event in events:
+            restarted = Desk(self.desk.book)
+            restarted.restore(self.snapshot())
+            answers += (own := super().send(event))
+            assert restarted.apply(msgspec.structs.replace(event, book="book", seq=self._witness.seq)) == own
+            assert restarted.snapshot() == self.snapshot()
+        return answers
+
+    def change(self, **settings: Any) -> None:
+        self.desk = continued(self.desk, book_with(**settings), NO_CODE)
+        self._witness.switch_to(self.desk)
+
+    def order(self, minutes: float, target: str = "long", key: str = BTC, **terms: Any) -> OrderRequested:
+        return all_of(OrderRequested, self.send(proposal(minutes, target, 100.0, key, **terms)))[-1]
+
+    def trips(self) -> list[BreakerTripped]:
+        return all_of(BreakerTripped, self.emitted)
+
+
+def lose(stage: Stage, pct: float) -> None:
+    stage.send(filled(stage.order(1.5), 100), bar(2, 100.0, key=ETH), bar(2, 100.0 - 2 * pct))
+
+
+def lose_trades(stage: Stage, count: int) -> None:
+    for n in range(count):
+        stage.send(filled(stage.order(1.1 + n / 10), 100))
+        stage.send(filled(stage.order(1.15 + n / 10, "flat"), 99.99))
+
+
+def reject_orders(stage: Stage, pct: int) -> None:
+    for n in range(pct // 10):
+        stage.send(rejected(stage.order(1.1 + n / 10)))
+
+
+def fail(stage: Stage, kind: type[Event], count: int, **fields: Any) -> None:
+    stage.send(*(make_input(kind, 2, BTC, instrument=BTC, question=f"q{n}", **fields) for n in range(count)))
+
+
+class Case(NamedTuple):
+    limit: float
+    values: tuple[float, float, float]
+    """Two that must pass, the second as near to tripping as can be, and one that must trip."""
+    cause: Callable[[Stage, Any], object]
+
+
+CASES: dict[Breaker, Case] = {
+    "drawdown": Case(5, (4.99, 5, 5.01), lose),
+    "daily_loss": Case(2, (1.99, 2, 2.01), lose),
+    "rolling_loss": Case(5, (4.99, 5, 5.01), lose),
+    "losing_streak": Case(3, (1, 2, 3), lose_trades),
+    "flash_move": Case(5, (4.99, 5, 5.01), lambda s, pct: s.send(bar(2, 100.0 - pct))),
+    "fast_move": Case(10, (9.99, 10, 10.01), lambda s, pct: s.market([97.0, 94.0, 100.0 - pct], 2)),
+    "spread": Case(50, (49, 50, 51), lambda s, bps: s.send(quote(2, 100 - bps / 200, 100 + bps / 200, 1))),
+    "data_gap": Case(90, (89, 90, 91), lambda s, gap: s.send(bar(2, 100.0, key=ETH), clock(1 + gap / 60))),
+    "slippage": Case(50, (49, 50, 51), lambda s, bps: s.send(filled(s.order(2), 100 + bps / 100))),
+    "rejected_orders": Case(20, (10, 20, 30), reject_orders),
+    "model_outage": Case(3, (1, 2, 3), lambda s, n: fail(s, ConsensusFailed, n, reason="no_quorum", votes=())),
+    "failed_verdicts": Case(
+        20, (10, 20, 30), lambda s, p: fail(s, VerdictFailed, p // 10, model="m", reason="timeout")
+    ),
+    "disagreement": Case(
+        20, (10, 20, 30), lambda s, pct: fail(s, ConsensusFailed, pct // 10, reason="disagreement", votes=())
+    ),
+}
+
+
+def staged(rule: Breaker, value: int = 2, **settings: Any) -> Stage:
+    case = CASES[rule]
+    stage = Stage(**{BREAKERS[rule].setting: case.limit}, **settings)
+    case.cause(stage, case.values[value])
+    return stage
+
+
+# Every row
+
+
+@pytest.mark.parametrize("rule", BREAKERS)
+def test_a_breaker_trips_only_beyond_its_limit(rule: Breaker) -> None:
+    assert staged(rule, 0).trips() == staged(rule, 1).trips() == []
+    [trip], row, case = staged(rule).trips(), BREAKERS[rule], CASES[rule]
+    assert (trip.rule, trip.limit, trip.value) == (rule, case.limit, pytest.approx(case.values[2]))
+    assert (trip.action, trip.key) == (row.action, "book" if row.scope == "book" else BTC)
+
+
+@pytest.mark.parametrize("action", get_args(BreakerAction))
+@pytest.mark.parametrize("rule", BREAKERS)
+def test_the_action_decides_what_becomes_of_an_entry_within_the_scope(rule: Breaker, action: str) -> None:
+    stage = staged(rule, actions={rule: action})
+    assert sum(rule in alert.text for alert in all_of(AlertRaised, stage.emitted)) == 1
+    expected = {"stop": TradeRejected, "close": TradeRejected, "ask": ConfirmationRequested, "alert": TradeApproved}
+    for key in (BTC, ETH):
+        answers = stage.send(proposal(5, "short", 100.0, key))
+        [ruling] = [e for e in answers if type(e) in expected.values() and not getattr(e, "reduce_only", False)]
+        assert type(ruling) is (expected[action] if key == BTC or BREAKERS[rule].scope == "book" else TradeApproved)
+
+
+@pytest.mark.parametrize(("reset", "minute"), [("cooldown", 15), ("day_end", DAY), ("operator", DAY + 1)])
+@pytest.mark.parametrize("rule", BREAKERS)
+def test_a_breaker_resets_as_the_book_says(rule: Breaker, reset: str, minute: int) -> None:
+    stage = staged(rule, resets={rule: reset})
+    for now in (11, 15, DAY - 1, DAY):
+        stage.send(bar(now, 99.0), bar(now, 100.0, key=ETH), clock(now))
+    stage.send(resume(DAY + 1))
+    done = only(BreakerReset, stage.emitted)
+    assert (done.observed_at, done.reason) == (at(minute), reset.replace("day_end", "new_day"))
+
+
+def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
+    text = (Path(__file__).parents[3] / "docs" / "breakers.md").read_text()
+    listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \|[^|]+\| (\w+) \| (\w+) \| (\w+) \|$", text, re.MULTILINE)
+    assert listed == [(rule, row.setting, row.scope, row.action, row.reset) for rule, row in BREAKERS.items()]
+    assert all(f"`{rule}`" in text for rule in get_args(Breaker))
+
+
+@pytest.mark.parametrize(("rule", "text"), [("invariant", "no breaker that can be set"), ("spread", "max_spread_bps")])
+def test_an_action_that_could_have_no_effect_is_refused(rule: str, text: str) -> None:
+    with pytest.raises(BookError, match=text):
+        book_with(actions={rule: "alert"})
+
+
+# Measures
+
+MOVES = {
+    "a fall over exactly five minutes": ([bar(3, 95.0), bar(6, 89.0)], 11.0),
+    "the same fall over six": ([bar(3, 95.0), bar(7, 89.0)], None),
+    "a rise from a low in between": ([bar(2, 95.0), bar(3, 106.4)], 12.0),
+    "a wick that the close hides": ([bar(2, 100.0, low=91.0), bar(3, 100.0, high=101.92)], 12.0),
+    "ticks within one bar": ([trade(1.1, 94.0, 1), quote(1.2, 88.0, 90.0, 2)], 11.0),
+    "across midnight": ([bar(DAY - 1, 100.0), clock(DAY), bar(DAY + 1, 89.0)], 11.0),
+    "old bars delivered at once": ([bar(m, 100.0 - m, observed_at=at(20)) for m in range(2, 20)], None),
+    "two instruments": ([bar(2, 106.0), bar(2, 94.0, key=ETH)], None),
+}
+
+
+@pytest.mark.parametrize("name", MOVES)
+def test_a_move_is_measured_over_the_window(name: str) -> None:
+    stage, (events, value) = Stage(max_move_pct=10), MOVES[name]
+    stage.send(*events)
+    assert [trip.value for trip in stage.trips()] == pytest.approx([value] if value else [])
+
+
+@pytest.mark.parametrize(
+    ("prices", "trips"),
+    [({DAY - 60: 94.0, DAY + 60: 88.0}, 1), ({2: 94.0, DAY + 30: 88.0}, 0), ({3 * DAY: 88.0}, 1)],
+    ids=["across midnight", "over more than a day", "a gap after a weekend"],
+)
+def test_the_loss_over_24_hours_ignores_the_calendar(prices: dict[int, float], trips: int) -> None:
+    stage = Stage(max_24h_loss_pct=5)
+    stage.send(filled(stage.order(1), 100), *(bar(minute, price) for minute, price in prices.items()))
+    assert len(stage.trips()) == trips
+
+
+def test_a_hedge_and_a_withdrawal_are_no_loss() -> None:
+    stage = Stage(max_24h_loss_pct=5)
+    stage.send(filled(stage.order(1), 100), filled(stage.order(1, "short", ETH), 100))
+    stage.send(bar(2, 80.0), bar(2, 80.0, key=ETH))
+    stage.change(max_24h_loss_pct=5, cash=70_000)
+    stage.send(bar(3, 80.0), bar(3, 80.0, key=ETH))
+    assert stage.trips() == []
+
+
+def test_a_closed_market_is_no_data_gap_but_a_silent_open_is() -> None:
+    stage = Stage(max_data_gap_s=90, risk={"hours": {"x": {"sessions": ["00:00-00:02"], "holidays": ["2024-01-02"]}}})
+    while not stage.trips():
+        stage.send(clock(minutes_of(stage.desk.loud_due)))
+    assert {(trip.observed_at, trip.value) for trip in stage.trips()} == {(at(2 * DAY + 91 / 60), 91)}
+
+
+@pytest.mark.parametrize("stop", [{"stop_price": 90.0}, {"stop_distance": 8.0}])
+@pytest.mark.parametrize(("price", "values"), [(89.9, []), (89.1, [100.0])])
+def test_a_stop_is_expected_at_its_trigger(stop: dict[str, Any], price: float, values: list[float]) -> None:
+    stage = Stage(max_slippage_bps=50)
+    stage.send(filled(stage.order(1, **stop), 98))  # better than expected
+    stage.send(filled(all_of(OrderRequested, stage.emitted)[0], price))
+    assert [trip.value for trip in stage.trips()] == pytest.approx(values)
+
+
+def test_bad_outcomes_leave_the_window() -> None:
+    stage = Stage(max_rejected_orders_pct=50, max_disagreement_pct=50, rate_window=2)
+    for n in (2, 3, 4):
+        stage.send(rejected(stage.order(n)))
+        stage.send(accepted(order := stage.order(n + 0.1)), canceled(order), vote(n + 0.2, "HOLD"))
+        fields: dict[str, Any] = {"instrument": BTC, "question": f"{n}", "reason": "disagreement", "votes": ()}
+        stage.send(make_input(ConsensusFailed, n + 0.3, BTC, **fields))
+    assert stage.trips() == []
+
+
+# Actions
+
+
+@pytest.mark.parametrize("action", get_args(BreakerAction))
+def test_a_partly_filled_entry_is_canceled_unless_the_breaker_only_alerts(action: str) -> None:
+    stage = Stage(max_move_pct=10, actions={"fast_move": action})
+    entry = stage.order(1, stop_price=70.0)
+    answers = stage.send(filled(entry, 100, "200"), bar(2, 89.0))
+    assert cancels(answers) == (set() if action == "alert" else {entry.id})
+    assert [order.role for order in all_of(OrderRequested, answers)] == (["exit"] if action == "close" else [])
+
+
+def test_a_confirmed_entry_is_approved_while_the_breaker_asks() -> None:
+    stage = staged("fast_move")
+    asked = only(ConfirmationRequested, stage.send(proposal(5, "long", 90.0)))
+    assert asked.breaker == "fast_move"
+    assert only(OrderRequested, stage.send(confirm(6, asked.id))).role == "entry"
+
+
+def test_close_ends_flat_despite_a_manual_position_and_a_fill_that_crosses_the_cancel() -> None:
+    stage = Stage(max_drawdown_pct=1, actions={"drawdown": "close"}, risk={"manual_trades": True})
+    request = make_input(TradeRequested, 1, "book", operator="ann", instrument=BTC, target="long", stop_price=70.0)
+    stage.send(filled(all_of(OrderRequested, stage.send(request))[-1], 100))
+    entry = stage.order(1, key=ETH)
+    first = only(OrderRequested, stage.send(bar(2, 95.0)))
+    second = only(OrderRequested, stage.send(canceled(entry, 2), filled(entry, 100, "120", 2)))
+    stage.send(filled(first, 95), filled(second, 100))
+    assert [stage.desk.portfolio.quantity(k) for k in (0, 1)] == [Decimal(0)] * 2
+
+
+def test_close_outlasts_its_reset_until_the_position_is_closed() -> None:
+    stage = staged("daily_loss", actions={"daily_loss": "close"})
+    for _ in range(3):
+        stage.send(rejected(all_of(OrderRequested, stage.emitted)[-1]))
+    answers = stage.send(clock(DAY))
+    assert only(BreakerTripped, answers).reason == "a position is still closing"
+    assert all_of(BreakerReset, stage.send(filled(only(OrderRequested, answers), 96), clock(DAY + 10)))
+    assert not all_of(OrderRequested, stage.send(filled(stage.order(DAY + 11), 96), bar(DAY + 12, 96.0)))
+
+
+def test_an_open_alert_trips_again_once_the_book_makes_it_close() -> None:
+    stage = staged("drawdown", actions={"drawdown": "alert"})
+    stage.change(max_drawdown_pct=5, actions={"drawdown": "close"})
+    assert only(OrderRequested, stage.send(bar(3, 89.0))).role == "exit"
+
+
+# Lasting conditions
+
+
+def test_a_lasting_breach_alerts_once_and_resets_a_cooldown_after_its_end() -> None:
+    stage = Stage(max_spread_bps=50)
+    for minute in range(2, 45):
+        stage.send(quote(minute, 99.0 if minute <= 25 else 99.9, 100.0, minute), clock(minute))
+    assert only(AlertRaised, stage.emitted).observed_at == at(2)
+    assert [trip.until for trip in stage.trips()] == [at(12), at(22), at(32), at(35)]
+    assert only(BreakerReset, stage.emitted).observed_at == at(35)
+
+
+def test_a_cooldown_grants_no_second_daily_loss_but_a_new_drawdown() -> None:
+    daily = staged("daily_loss", resets={"daily_loss": "cooldown"})
+    drawdown = staged("drawdown", resets={"drawdown": "cooldown"})
+    for stage in (daily, drawdown):
+        stage.send(clock(12), bar(13, 89.0))
+    assert (daily.desk.breakers.halts(0), drawdown.desk.breakers.halts(0)) == ("daily_loss", "")
+
+
+def test_a_frame_longer_than_the_look_ahead_equals_its_rows_one_by_one() -> None:
+    book = book_with(max_move_pct=10, max_spread_bps=50)
+    rows = [quote(n / 10, 100.0 if n < 600 else 85.0, 100.1 if n < 700 else 85.1, n) for n in range(900)]
+    frame, bulk, single = Frame.of_events(rows, (BTC, ETH)), Desk(book), Desk(book)
+    answers = list(bulk.apply_frame(frame, 0))
+    assert answers == [answer for n in range(len(rows)) for answer in single.apply_row(frame, n, n)]
+    assert (only(BreakerTripped, answers).seq, bulk.snapshot()) == (600, single.snapshot())
+
+
+def test_breakers_that_were_open_in_an_older_snapshot_stay_open() -> None:
+    stage = staged("drawdown", flash_move_pct=5)
+    saved, restored = stage.desk.breakers.snapshot(), Desk(stage.desk.book).breakers
+    older = {name: value for name, value in msgspec.msgpack.decode(saved).items() if name != "open"}
+    restored.restore(msgspec.msgpack.encode(older | {"tripped": {"drawdown": 0}, "halted": {BTC: at(12)}}))
+    assert restored.snapshot() == saved

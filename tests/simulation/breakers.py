@@ -1,0 +1,74 @@
+"""Gives hostile scenarios every breaker with random actions and resets, and checks `ask` and `close` from the log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from itertools import groupby
+from random import Random
+from typing import Any, get_args
+
+from msgspec.structs import replace
+
+from quorum.schemas.book.breakers import BREAKERS, Reset
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import TradeConfirmed
+from quorum.schemas.events.decisions import BreakerAction, BreakerReset, BreakerTripped, TradeApproved
+from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
+from tests.simulation.accounts import Violation
+from tests.simulation.hostile import Run, Scenario, styled_scenario_of
+
+
+def breaker_scenario_of(seed: int) -> Scenario:
+    """Return a scenario with a style, whose breakers trip often."""
+    scenario, random = styled_scenario_of(seed), Random(f"{seed}/breakers")
+    limits: dict[str, Any] = {
+        "max_24h_loss_pct": 1.0,
+        "max_move_pct": 3.0,
+        "max_spread_bps": 5.0,
+        "max_data_gap_s": 3 * scenario.book.features.bar_s,
+        "max_slippage_bps": 40.0,
+        "max_rejected_orders_pct": 4.0,
+        "max_failed_verdicts_pct": 20.0,
+        "max_disagreement_pct": 30.0,
+    }
+    settings = replace(scenario.book.breakers, **dict(random.sample(sorted(limits.items()), 3)))
+    rules = [rule for rule in BREAKERS if settings.limit(rule)]
+    actions = {rule: random.choice(get_args(BreakerAction)) for rule in rules}
+    resets = {rule: random.choice((*get_args(Reset), "cooldown", "cooldown")) for rule in rules}
+    return scenario._replace(book=replace(scenario.book, breakers=replace(settings, actions=actions, resets=resets)))
+
+
+def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case per event type
+    """Yield entries that nobody confirmed under `ask`, and positions without a working exit under `close`."""
+    actions: dict[tuple[str, str], str] = {}
+    held: dict[str, Decimal] = {}
+    exits: dict[str, str] = {}
+    refused: set[str] = set()  # the venue ended an exit, so the book may wait for the next bar
+
+    def is_under(action: str, name: str) -> bool:
+        return any(key in (name, run.scenario.book.name) for (_, key), each in actions.items() if each == action)
+
+    for _, group in groupby(run.events, lambda event: event.seq):
+        events = list(group)
+        for event in events:
+            match event:
+                case BreakerTripped():
+                    actions[event.rule, event.key] = event.action
+                case BreakerReset():
+                    del actions[event.rule, event.key]
+                case TradeApproved(reduce_only=False) if type(events[0]) is not TradeConfirmed:
+                    if is_under("ask", event.key):
+                        yield Violation("unconfirmed", event.observed_at, event.key, "a breaker asks for confirmation")
+                case PositionChanged():
+                    held[event.key] = event.quantity
+                case OrderRequested(role="exit"):
+                    exits[event.id] = event.key
+                    refused.discard(event.key)
+                case OrderFilled(leaves_quantity=0):
+                    exits.pop(event.order, None)
+                case OrderCanceled() | OrderExpired() | OrderRejected() if event.order in exits:
+                    refused.add(exits.pop(event.order))
+        for name, quantity in held.items():
+            if quantity and is_under("close", name) and name not in (*exits.values(), *refused):
+                yield Violation("not closing", events[0].observed_at, name, f"{quantity} are held without an exit")

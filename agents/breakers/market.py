@@ -67,16 +67,16 @@ class MarketWatch(Agent[MarketState]):
 
     def adapt(self, before: Book) -> None:
         """Keep the loss the same in percent when cash is deposited or withdrawn. Start a new window empty."""
-        state, equity = self.state, float(self._portfolio.equity())
+        state, paid = self.state, float(subtract(self.book.cash, before.cash))
+        equity = float(self._portfolio.equity())  # the portfolio books the payment after this
         state.prices[:] = self._portfolio.prices
         if before.breakers.move_window_min != self.book.breakers.move_window_min:
             state.moves.fill(0.0)
-        earlier = equity - float(subtract(self.book.cash, before.cash))
-        if before.breakers.max_24h_loss_pct is None or earlier <= 0.0:
-            self._forget_losses()
+        if before.breakers.max_24h_loss_pct is None or equity <= 0.0:
+            self._measure_losses_from(equity + paid)
         else:
-            state.equities.reshape(-1, 3)[:, 1:] *= equity / earlier
-            state.equity *= equity / earlier
+            state.equities.reshape(-1, 3)[:, 1:] *= (equity + paid) / equity
+            state.equity *= (equity + paid) / equity
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return the handler for the operator's reset."""
@@ -85,12 +85,12 @@ class MarketWatch(Agent[MarketState]):
     def on_book_resumed(self, event: BookResumed) -> Iterable[Event]:
         """Measure moves and the loss from here on."""
         self.state.moves.fill(0.0)
-        self._forget_losses()
+        self._measure_losses_from(float(self._portfolio.equity()))
         return ()
 
-    def _forget_losses(self) -> None:
+    def _measure_losses_from(self, equity: float) -> None:
         self.state.equities.fill(0.0)
-        self.state.equity[0] = float(self._portfolio.equity())
+        self.state.equity[0] = equity
 
     def next_row(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the first row from `lo` on that trips a breaker or was not checked. No state changes."""

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, get_args
 
 import numpy as np
 from hypothesis import strategies as st
 
-from typing import get_args
-from quorum.schemas.book.breakers import BREAKERS, Reset
-from quorum.schemas.events.decisions import BreakerAction
 from quorum.agents.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BREAKERS, Reset
+from quorum.schemas.events.decisions import BreakerAction
 from tests.agents.builders import T0, make_book
 
 NAMES = ("BTC/USDT@x", "ETH/USDT@x", "SOL/USDT@y")
@@ -123,13 +122,16 @@ def books(draw: st.DrawFn, market: Market) -> Book:
         analysts |= {"screen": "m2", "models": ["m0", "m1"] if screen == "outside" else ["m0", "m1", "m2"]}
     mode = draw(st.sampled_from(["consensus", "override", "advisory"])) if models else "advisory"
     breakers: dict[str, object] = {
-            "max_drawdown_pct": maybe(0.5, 5.0),
-            "max_daily_loss_pct": maybe(0.3),
-            "max_losing_streak": maybe(1, 2),
-            "flash_move_pct": maybe(1.0),
-            "max_failed_votes": maybe(1),
-            "cooldown_min": 5,
-"max_move_pct": maybe(2.0), "max_24h_loss_pct": maybe(0.3), "max_spread_bps": maybe(5.0), "max_slippage_bps": maybe(20.0),
+        "max_drawdown_pct": maybe(0.5, 5.0),
+        "max_daily_loss_pct": maybe(0.3),
+        "max_losing_streak": maybe(1, 2),
+        "flash_move_pct": maybe(1.0),
+        "max_failed_votes": maybe(1),
+        "cooldown_min": 5,
+        "max_move_pct": maybe(2.0),
+        "max_24h_loss_pct": maybe(0.3),
+        "max_spread_bps": maybe(5.0),
+        "max_slippage_bps": maybe(20.0),
     }
     rules = [rule for rule, row in BREAKERS.items() if breakers.get(row.setting)]
     breakers["actions"] = {rule: draw(st.sampled_from(get_args(BreakerAction))) for rule in rules}

@@ -194,6 +194,9 @@ def test_metrics_show_their_formulas(page: Page) -> None:
     )
 
 
+STOPS = "Breaker stops entries"
+
+
 def test_the_chart_shows_equity_drawdown_entries_and_exits(page: Page) -> None:
     figure = chart(page)
     assert [t["name"] for t in figure["traces"][:3]] == ["Buy and hold", "Book", "Drawdown"]
@@ -202,11 +205,13 @@ def test_the_chart_shows_equity_drawdown_entries_and_exits(page: Page) -> None:
         traces = [t for t in figure["traces"] if t.get("meta", {}).get("instrument") == name]
         assert {t["visible"] for t in traces} == {visible}
         marked = {t["name"]: t for t in traces if t["mode"] == "markers"}
-        assert list(marked) == ["Long entry", "Short entry", "Exit with profit", "Exit with loss"]
+        assert list(marked) == ["Long entry", "Short entry", "Exit with profit", "Exit with loss", STOPS]
+        assert [t["yaxis"] for t in traces if t.get("name") == STOPS] == ["y", "y3"]
+        assert all("drawdown breaker tripped at 11.2 %" in text for text in marked[STOPS]["text"])
         entries = marked["Long entry"]["customdata"] + marked["Short entry"]["customdata"]
         exits = marked["Exit with profit"]["customdata"] + marked["Exit with loss"]["customdata"]
         assert set(exits) <= set(entries)
-    hovers = [text for t in figure["traces"] if t["mode"] == "markers" for text in t["text"]]
+    hovers = [text for t in figure["traces"] if "customdata" in t for text in t["text"]]
     assert all("EMA 20 crossed above EMA 50" in text for text in hovers)
 
 

@@ -9,8 +9,8 @@ from typing import Any
 from quorum.agents.consensus import takes_side
 from quorum.replay.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
-from quorum.schemas.book.lessons import name_of
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
+from quorum.schemas.book.lessons import name_of
 from quorum.schemas.events import (
     accounting,
     control,

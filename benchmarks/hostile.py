@@ -77,7 +77,9 @@ def described(event: Event) -> str:
     )
 
 
-def check_seed(seed: int, *, edits: bool, styles: bool = False, checks: bool = False, breakers: bool = False) -> tuple[Run, list[Violation]]:
+def check_seed(
+    seed: int, *, edits: bool, styles: bool = False, checks: bool = False, breakers: bool = False
+) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     scenario = styled_scenario_of(seed) if styles else scenario_of(seed)
     scenario = breaker_scenario_of(seed) if breakers else scenario
@@ -127,7 +129,9 @@ def main() -> None:
     for seed in track(
         range(arguments.seed, arguments.seed + arguments.runs), "replaying", console=Console(stderr=True)
     ):
-        finished, found = check_seed(seed, edits=arguments.edits, styles=arguments.styles, checks=arguments.checks, breakers=arguments.breakers)
+        finished, found = check_seed(
+            seed, edits=arguments.edits, styles=arguments.styles, checks=arguments.checks, breakers=arguments.breakers
+        )
         counts.update(counted(finished.events))
         if arguments.show:
             show(finished, found)

@@ -103,16 +103,18 @@ class Board(Agent[BreakersState]):
         """Open or extend a breaker that has a limit, and raise an alert if it was closed."""
         settings, row = self.book.breakers, BREAKERS[rule]
         is_new = not self.find(rule, instrument)
+        replaced = [each for each in self.state.open if is_new and (each.rule, each.instrument) == (rule, instrument)]
+        resets = [self._reset(cause, each, "operator") for each in replaced]  # the book has changed its action
         trip = Trip(rule, instrument, self._until(rule, cause.observed_at), settings.action(rule))
         tripped = self._open(cause, trip, value)
         if not is_new or (row.is_silent and rule not in settings.actions):
-            return [tripped]
+            return [*resets, tripped]
         text = (
             f"{tripped.key}: the {rule} breaker tripped at {round(value, 2):g}{row.unit}"
             f" (limit {tripped.limit:g}{row.unit}) and {EFFECTS[trip.action]}"
         )
         severity = "critical" if trip.action == "close" else "warning"
-        return [tripped, self.emit(AlertRaised, cause, instrument, severity=severity, text=text)]
+        return [*resets, tripped, self.emit(AlertRaised, cause, instrument, severity=severity, text=text)]
 
     def _until(self, rule: Breaker, breached_at: int) -> int:
         reset = self.book.breakers.reset(rule)

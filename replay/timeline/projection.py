@@ -304,7 +304,7 @@ class Projection:
 
     def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
         self._breakers.pop((event.rule, event.key), None)
-        if event.rule == "drawdown":
+        if event.rule == "drawdown" and event.reason != "operator":
             self._peak, self._peak_seq = float(self._equity(event.seq)), event.seq
 
     # Orders and money

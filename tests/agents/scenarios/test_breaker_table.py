@@ -302,6 +302,7 @@ def test_an_open_alert_trips_again_once_the_book_makes_it_close() -> None:
     stage = staged("drawdown", actions={"drawdown": "alert"})
     stage.change(max_drawdown_pct=5, actions={"drawdown": "close"})
     assert only(OrderRequested, stage.send(bar(3, 89.0))).role == "exit"
+    assert only(BreakerReset, stage.emitted).action == "alert"
 
 
 # Lasting conditions

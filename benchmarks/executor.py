@@ -21,13 +21,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=int, default=5000, help="number of sessions")
     parser.add_argument("--first", type=int, default=0, help="seed of the first")
+    parser.add_argument("--exits", action="store_true", help="also move stops, take profits in parts and add")
     options = parser.parse_args()
     logging.disable(logging.WARNING)
     counts: Counter[str] = Counter()
     longest: dict[str, float] = {}
     failed, started = 0, time.process_time()
     for seed in range(options.first, options.first + options.seeds):
-        session = Session(seed)
+        session = Session(seed, exits=options.exits)
         try:
             session.run()
         except AssertionError as error:

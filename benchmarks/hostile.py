@@ -30,7 +30,7 @@ from tests.simulation.accounts import Violation
 from tests.simulation.breakers import breaker_scenario_of, ignored_actions
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
-from tests.simulation.hostile import Run, run, scenario_of, styled_scenario_of
+from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of
 from tests.simulation.pretrade import with_checks
 
 SHOWN_SEEDS = 5
@@ -78,11 +78,12 @@ def described(event: Event) -> str:
 
 
 def check_seed(
-    seed: int, *, edits: bool, styles: bool = False, checks: bool = False, breakers: bool = False
+    seed: int, *, edits: bool, styles: bool = False, checks: bool = False, breakers: bool = False, exits: bool = False
 ) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     scenario = styled_scenario_of(seed) if styles else scenario_of(seed)
     scenario = breaker_scenario_of(seed) if breakers else scenario
+    scenario = managed_scenario_of(seed) if exits else scenario
     scenario = with_checks(scenario) if checks else scenario
     try:
         if edits:
@@ -119,6 +120,7 @@ def main() -> None:
     kind_of_run = parser.add_mutually_exclusive_group()
     kind_of_run.add_argument("--styles", action="store_true", help="use every execution style, and routing")
     kind_of_run.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
+    kind_of_run.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
     kind_of_run.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks; not with --edits")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
@@ -130,7 +132,7 @@ def main() -> None:
         range(arguments.seed, arguments.seed + arguments.runs), "replaying", console=Console(stderr=True)
     ):
         finished, found = check_seed(
-            seed, edits=arguments.edits, styles=arguments.styles, checks=arguments.checks, breakers=arguments.breakers
+            seed, edits=arguments.edits, styles=arguments.styles, exits=arguments.exits, checks=arguments.checks, breakers=arguments.breakers
         )
         counts.update(counted(finished.events))
         if arguments.show:

@@ -23,7 +23,7 @@ from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.crossing import called_for
 from quorum.agents.rules.money import CONTEXT, ZERO, divide, exact, plain
-from quorum.agents.rules.order import OTHER, SIGN, Order
+from quorum.agents.rules.order import NOT_RESTING, OTHER, SIGN, Order
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.agents.series.model_rule import ModelRule
 from quorum.agents.strategy import MANUAL, RETRY_S, Strategy
@@ -152,7 +152,9 @@ class Exits(Agent[ExitsState]):
         lead, flat = self.listings[position.index][0], np.zeros_like(self._orders.state.heading)
         _, asked, side = called_for(lead, self._features.state.rows, strategy.state.signals, flat, strategy.rules)
         if side == position.side and not asked:
-            has_stop, target = position.stop != ANY_PRICE, position.target_price
+            target, stop = position.target_price, {}
+            if position.stop != ANY_PRICE:
+                stop = {"stop_price": float(abs(view.on_tick(position.stop))), "stop_distance": None}
             yield self._propose(
                 cause,
                 position,
@@ -160,11 +162,11 @@ class Exits(Agent[ExitsState]):
                 f"add {position.adds + 1} of at most {self._settings.max_adds}: {why}",
                 adds=True,
                 fraction=float(move.fraction),
-                stop_price=float(abs(view.on_tick(position.stop))) if has_stop else None,
+                max_quantity=plain(view.in_proportion(move.fraction)),  # sized by risk, a near stop would make it huge
                 target_price=float(target) if target and target > ZERO else None,
-                stop_distance=None,
                 target_distance=None,
                 limit_price=None,
+                **stop,
             )
 
     def _propose(self, cause: Event, position: Managed, side: int, reason: str, **terms: Any) -> Event:  # noqa: ANN401
@@ -212,9 +214,10 @@ class Exits(Agent[ExitsState]):
         return ()
 
     def on_trade_approved(self, event: TradeApproved) -> Iterable[Event]:
-        """Note what an add will contribute."""
+        """Count an add, and note what it will contribute."""
         if event.adds_to and (position := self.state.positions.get(event.instrument)):
             position.adds += 1
+            position.pauses.pop("add", None)
             position.fraction_per_unit = divide(exact(self.state.proposed[self.lead_of[event.key]]), event.quantity)
         return self.on_progress(event)
 
@@ -238,7 +241,6 @@ class Exits(Agent[ExitsState]):
                 position.entries = list(dict.fromkeys((*position.entries, event.order)))
                 position.largest = max(position.largest, held)
                 position.fraction += position.fraction_per_unit * event.quantity
-                position.pauses.pop("add", None)
             elif position and order.protects in position.entries:
                 position.may_add = False
                 return self._orders.cancel_entries(
@@ -269,7 +271,8 @@ class Exits(Agent[ExitsState]):
             position.refusals += 1
             pause_s = position.refusals * STOP_RETRY_S
             position.pauses["stop"] = event.observed_at + pause_s * NS_PER_S
-            if position.refusals == 1 and order.replaces in self._orders.state.working:
+            was_late = getattr(event, "reason", "") == NOT_RESTING
+            if position.refusals == 1 and order.replaces in self._orders.state.working and not was_late:
                 text = f"{event.key}: the stop was not moved to {order.moves_to}; the old one stays until a retry works"
                 yield self.emit(AlertRaised, event, event.key, severity="warning", text=text)
         yield from self.on_progress(event)

@@ -20,6 +20,7 @@ from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.events.execution import ExitKind
 
 ANY_PRICE = Decimal("-Infinity")
+LEAST_FRACTION = Decimal("0.0001")
 
 
 class Managed(msgspec.Struct, kw_only=True):
@@ -79,12 +80,16 @@ class View(NamedTuple):
         return side * (level_on_tick(side * stop, self.instrument.tick_size, -side) or ZERO)
 
     def part(self, quantity: Decimal) -> Decimal:
-        """Return a quantity to close in whole lots; 0 if it is too small to trade, or the rest would be at its stop."""
-        instrument, price, stop = self.instrument, abs(self.price), abs(self.position.stop)
-        part, least = floor_to_step(quantity, instrument.lot_size), instrument.min_notional / instrument.multiplier
-        rest = self.quantity - part
-        is_tradable = rest >= instrument.lot_size and min(part * price, rest * min(price, stop)) >= least
-        return part if is_tradable else ZERO
+        """Return a quantity to close, cut so that the stop can still trade the rest; 0 if it is too small itself."""
+        lot, least = self.instrument.lot_size, self.instrument.min_notional / self.instrument.multiplier
+        price = abs(self.price)
+        rest = max(lot, least / min(price, abs(self.position.stop) or price))
+        part = floor_to_step(max(min(quantity, self.quantity - rest), ZERO), lot)
+        return part if part * price >= least else ZERO
+
+    def in_proportion(self, fraction: Decimal) -> Decimal:
+        """Return the quantity that a fraction of a full entry has in this position, in whole lots."""
+        return to_tick(self.quantity * fraction / max(self.position.fraction, LEAST_FRACTION), self.instrument.lot_size)
 
 
 class Tighten(NamedTuple):

@@ -74,4 +74,6 @@ class ManagedOrders(ScheduledOrders):
         others = self.stops_of(order.protects).values() if order.role == "stop" else ()
         if others and any(stop.moves_to for stop in (order, *others)):
             return []
+        if order.moves_to and (entry := self.known(order.protects)) and entry.closed >= entry.filled:
+            return []
         return super()._replace_ended(event, order)

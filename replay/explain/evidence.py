@@ -16,8 +16,8 @@ from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
-from quorum.schemas.events.execution import OrderAnswer, OrderRequested, forced_by
 from quorum.schemas.events.trades import TradesRecalled
+from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, forced_by
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
 
 Answer = VerdictGiven | VerdictFailed
@@ -153,6 +153,17 @@ class Reasons:
         if order.trigger_distance is not None:
             return f"{order.role} {order.trigger_distance:f} from the entry, placed with it: {reason}"
         return reason
+
+    def why_closed(self, exits: tuple[str, ...]) -> str:
+        """Return the reason for a position's first full exit, after the kinds of the partial exits before it."""
+        reasons: list[str] = []
+        for order_id in exits:
+            order = self.orders.get(order_id)
+            if order is None or order.exit_kind not in PARTIAL_EXITS:
+                reasons.append(self.why(order_id))
+                break
+            reasons.append(order.purpose)
+        return ", then ".join(dict.fromkeys(reasons))
 
     def explain_order(self, order_id: str) -> tuple[str, tuple[str, ...]]:
         """Return a line that says why an order was placed and who voted for it, and the ids of the verdicts."""

@@ -56,7 +56,7 @@ def numbered_trades(results: Results) -> list[Listed]:
     trips = sorted([*results.ledger.closed, *results.ledger.open()], key=lambda t: (t.opened_at, t.instrument))
     why = results.reasons.why
     return [
-        Listed(n, trip, why(trip.entry_orders[0]), why(trip.exit_orders[0]) if trip.exit_orders else "")
+        Listed(n, trip, why(trip.entry_orders[0]), results.reasons.why_closed(trip.exit_orders))
         for n, trip in enumerate(trips, start=1)
     ]
 

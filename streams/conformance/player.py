@@ -52,6 +52,7 @@ class Player:
         self.stage, self.settings = stage, settings
         self.instrument = book.instruments[0]
         self.quantity = settings.quantity or smallest_quantity(self.instrument, settings.price)
+        self.has_exits = book.exits.is_on
         self.moves = False
         """Whether the executor trades at the stage's prices, so that orders can be triggered."""
         self._book, self._on_scenario, self._scenario = book, on_scenario, ""
@@ -116,6 +117,15 @@ class Player:
             self._request_early_exit(entry)
         self.stage.report()
         return entry
+
+    def move_stop(self, entry: str) -> None:
+        """Replace a filled entry's stop by one at the usual distance, and cancel the old one once that is accepted."""
+        old, trigger = _protective_orders(self.case(), entry)[0], self.case().fills(entry)[0].price - self.at(DISTANCE)
+        terms: dict[str, Any] = {"protects": entry, "replaces": old, "exit_kind": "trailing_stop", "reduce_only": True}
+        terms["quantity"] = self.case().requested(entry).quantity
+        new = self.order("sell", order_type="stop", role="stop", trigger_price=plain(trigger), **terms)
+        if self.until(lambda case: bool(case.replies_by_order[new])) and not self.case().has_ended(new):
+            self.cancel(old, reason="the stop has moved")
 
     def exit_early(self, entry: str) -> None:
         """Cancel an entry and close what it has filled, as a desk does when it changes its mind."""

@@ -197,6 +197,20 @@ def _protection(player: Player) -> None:
     player.reach(entry, -1)
 
 
+def _moved_stop(player: Player) -> None:
+    """Tighten a stop, close half of the position, and move the market to the new stop. Only for books with `exits`."""
+    if not player.has_exits:
+        return
+    player.begin("moved stop")
+    entry = player.enter(times=2, stop_price=player.at(FAR))
+    player.end_entries()
+    if player.case().fills(entry):
+        player.move_stop(entry)
+        player.order("sell", reduce_only=True, exit_kind="partial_take_profit")
+        player.end_entries()
+    player.reach(entry, -1)
+
+
 def _early_exits(player: Player) -> None:
     """Cancel an entry and close what it fills, once before its first fill and once after it."""
     player.begin("early exit")
@@ -250,5 +264,6 @@ _SCENARIOS: tuple[Callable[[Player], None], ...] = (
     _max_notional,
     _passed_stop,
     _protection,
+    _moved_stop,
     _early_exits,
 )

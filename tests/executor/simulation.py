@@ -89,6 +89,7 @@ class Session:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}
             book |= {"strategy": strategy | {"mode": "consensus"}, "models": 3}
         self.has_exits = exits
+        self.trade_rate = random.choice((0.03, 0.1)) if exits else 0.1
         self.world = World(self.engine, venue, self.clock.advance, account, **book)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
         self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
@@ -108,7 +109,7 @@ class Session:
         for second in range(TRADING_S):
             if second % 30 == 0:
                 self._set_weather(is_stormy=random.random() < 0.5)
-            if random.random() < 0.1:
+            if random.random() < self.trade_rate:
                 self._trade()
             self._pass_a_second()
         self._set_weather(is_stormy=False)

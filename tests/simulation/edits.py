@@ -13,7 +13,7 @@ from quorum.schemas.book.book import Book, Instrument, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
-from tests.simulation.hostile import MODELS
+from tests.simulation.hostile import MODELS, random_exits
 
 Settings = dict[str, Any]
 Edit = Callable[[Random, Settings, Sequence[Instrument]], object]
@@ -84,6 +84,11 @@ def _rule(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
     book["strategy"]["rule"] = random.choice(("ema_cross", "ema_cross", *RULES))
 
 
+def _exits(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
+    book["exits"] = msgspec.to_builtins(random_exits(random)) if random.random() < 0.8 else {}
+    book["strategy"]["stop_atr"] = book["strategy"]["stop_atr"] or 2.0
+
+
 def _vote(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
     models = random.sample(MODELS, random.randrange(len(MODELS) + 1))
     screen = random.choice(("", "", *MODELS)) if models else ""
@@ -130,7 +135,7 @@ def _nothing(*_: object) -> None:
     pass
 
 
-EDITS: tuple[Edit, ...] = (*[_set] * 8, *[_vote, _pay, _step, _add, _rule] * 2, _mark, _reorder, _remove)
+EDITS: tuple[Edit, ...] = (*[_set] * 8, *[_vote, _pay, _step, _add, _rule, _exits] * 2, _mark, _reorder, _remove)
 """Edits, repeated according to their frequency."""
 
 

@@ -39,6 +39,8 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPICS
+from quorum.strategies.runtime import REPLAY
+from tests.strategies.rules import rule_file
 
 START = 19_723 * NS_PER_DAY  # 2024-01-01
 CASH = 100_000
@@ -53,6 +55,14 @@ INPUTS = {ClockTicked, BacklogFound, *(kind for topic in TOPICS if topic.is_inpu
 ACTIONS: tuple[Action, ...] = ("BUY", "BUY", "SELL", "SELL", "HOLD")
 SEEN_PRICES = (1e-12, 1e9)
 """Lowest and highest price of a walk, with room for stops and slippage."""
+RESIZING = rule_file(
+    """
+    side = LONG if bar.close > mean else SHORT
+    return Want(side * (0.2 + bar.time / 60 % 7 / 10), stop=bar.close * (1 - side * 0.02))
+    """,
+    "mean=ema(10)",
+)
+"""A rule that changes its size and its stop with every bar."""
 
 
 class Row(NamedTuple):
@@ -463,6 +473,8 @@ def managed_scenario_of(seed: int) -> Scenario:
     book = scenario.book
     exits = random_exits(Random(f"{seed}/exits"), book.features.bar_s // 60)
     strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or 3.0)
+    if seed % 7 in (3, 4):
+        exits, strategy = replace(exits, follow_rule=True, add_every_atr=None), replace(strategy, rule=RESIZING)
     return scenario._replace(book=replace(book, exits=exits, strategy=strategy))
 
 
@@ -470,7 +482,9 @@ def run(scenario: Scenario) -> Run:
     """Replay a scenario to its end."""
     observer = Observer(scenario.seed)
     book = scenario.book
-    engine = observer.engine = Engine(Desk(book), SimulatedExchange(book), RandomModels(scenario.seed), observer)
+    engine = observer.engine = Engine(
+        Desk(book, REPLAY), SimulatedExchange(book), RandomModels(scenario.seed), observer
+    )
     for number, backlog in enumerate(scenario.backlogs):  # entries of the sequencer itself, which no archive contains
         heappush(engine._pending, (backlog.observed_at, 0, -number, backlog))
     for _ in engine.run([scenario.frame], scenario.commands):

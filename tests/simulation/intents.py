@@ -100,7 +100,7 @@ class Intents:
         if not isinstance(event, OrderFilled | OrderCanceled | OrderExpired | OrderRejected):
             return
         order = checker.orders.get(event.order)
-        if order is None or order.request.role != "entry":
+        if order is None or order.request.role != "entry" or (order.decision and order.decision.approval.adds_to):
             return
         call = self._calls[order.request.instrument]
         if call.side == order.sign:

@@ -9,6 +9,8 @@ import msgspec
 import pytest
 
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.events.execution import OrderRequested
 from quorum.streams.conformance.player import Settings
 from quorum.streams.conformance.rules import RULES, judge
 from quorum.streams.conformance.script import play_on
@@ -109,3 +111,15 @@ def test_a_breach_names_its_order_scenario_and_record() -> None:
     assert breach.text == "OrderCanceled, but the order is filled"
     assert json.loads(breach.record)["order"] == breach.order
     assert breach.position.startswith("fills/3/")
+
+
+class KeepsTheOldTrigger(Honest):
+    def place(self, order: OrderRequested) -> None:
+        super().place(msgspec.structs.replace(order, trigger_price=Decimal(1)) if order.replaces else order)
+
+
+@pytest.mark.parametrize(("kind", "broken"), [(Honest, set()), (KeepsTheOldTrigger, {"trigger"})])
+def test_a_book_with_exits_also_moves_a_stop(kind: type[Honest], broken: set[str]) -> None:
+    executor, book = kind(), msgspec.structs.replace(BOOK, exits=ExitSettings(trail_atr=1.0))
+    findings = judge(*play_on(MemoryStage(executor), book, Settings(price=Decimal(100)), executor.restart))
+    assert {finding.rule for finding in findings if finding.verdict != "kept"} == broken

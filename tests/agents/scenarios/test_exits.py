@@ -1,0 +1,310 @@
+"""Managed positions, one event at a time. Each starts with 100 units at 100, an ATR of 2 and a stop 10 away."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.exits.agent import NO_MORE_ADDS
+from quorum.agents.frame import Frame
+from quorum.agents.pipeline import Desk
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import settings_of
+from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeConfirmed, TradeDeclined
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised
+from quorum.strategies.runtime import REPLAY
+from tests.agents.answers import accepted, canceled, filled, rejected, vote
+from tests.agents.builders import BTC, backlog, bar, clock, make_book, make_input
+from tests.agents.scene import Scene, all_of, cancels, only
+from tests.agents.trading import fill_all, orders_in
+from tests.strategies.rules import rule_file
+
+TRAIL, ADD = {"trail_atr": 5}, {"add_every_atr": 1}
+PARTS = {"take_profits": [{"at_atr": 1, "close_pct": 25}, {"at_atr": 2, "close_pct": 50}]}
+RULE = rule_file("return Want(bar.volume / 100, stop=bar.low - 9)")
+"""Reads its size in percent from the volume."""
+
+
+class Position(Scene):
+    def __init__(self, exits: dict[str, Any], action: str = "BUY", fills: str | None = None, **risk: Any) -> None:
+        strategy = {"stop_atr": 5, "rule": RULE if exits.get("follow_rule") else "none"}
+        risk |= {"order_quantity": "200" if exits.get("follow_rule") else "100"}
+        super().__init__(make_book(strategy=strategy, exits=exits, risk=risk), REPLAY)
+        self.minute = 4
+        self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, volume=50.0) for minute in range(1, 5)))
+        orders = orders_in(self.send(vote(4, action)))
+        self.stop, self.entry = orders["stop"], orders["entry"]
+        self.send(accepted(self.stop), filled(self.entry, 100, fills))
+
+    def at(self, price: float, **fields: Any) -> list[Event]:
+        self.minute += 1
+        return self.send(bar(self.minute, float(price), **fields), clock(self.minute))
+
+    def trade_at(self, price: float, **fields: Any) -> list[str]:
+        """Close a bar, and let the venue carry out what is requested."""
+        answers = self.at(price, **fields)
+        self.send(*map(accepted, all_of(OrderRequested, answers)))
+        fill_all(self, answers, price)
+        return sent(answers)
+
+    def command(self, kind: type[Event], **fields: Any) -> list[Event]:
+        return self.send(make_input(kind, self.minute, "book", operator="ann", **fields))
+
+    def restart(self, exits: ExitSettings | None = None) -> list[Event]:
+        saved, before = self.snapshot(), self.desk.book
+        self.desk = Desk(replace(before, exits=exits or before.exits), REPLAY)
+        self.desk.restore(saved)
+        self._witness.switch_to(self.desk)
+        if exits is None:
+            return []
+        self.desk.adapt(before)
+        return self.send(make_input(BookChanged, self.minute, "book", settings=settings_of(self.desk.book)))
+
+
+def sent(answers: Iterable[Event]) -> list[str]:
+    return [f"{order.purpose} {order.trigger_price or order.quantity}" for order in all_of(OrderRequested, answers)]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("exits", "action", "prices", "orders"),
+    [
+        (TRAIL, "BUY", [100.49], []),
+        (TRAIL, "BUY", [100.5], ["trailing stop 90.5"]),
+        (TRAIL, "BUY", [100.51], ["trailing stop 90.51"]),
+        (TRAIL, "BUY", [104, 96, 104.49, 105], ["trailing stop 94", "trailing stop 95"]),
+        (TRAIL, "SELL", [99.51, 105], []),
+        (TRAIL, "SELL", [99.5], ["trailing stop 109.5"]),
+        (TRAIL | {"trail_after_atr": 2}, "BUY", [103.99], []),
+        (TRAIL | {"trail_after_atr": 2}, "BUY", [104], ["trailing stop 94"]),
+        (TRAIL | {"trail_pct": 5}, "BUY", [102], ["trailing stop 96.9"]),
+        ({"trail_pct": 5}, "SELL", [98], ["trailing stop 102.9"]),
+        ({"break_even_atr": 1}, "BUY", [101.99], []),
+        ({"break_even_atr": 1}, "BUY", [102, 108], ["break even stop 100.2"]),
+        ({"break_even_atr": 1}, "SELL", [97.99], ["break even stop 99.81"]),
+        ({"break_even_atr": 0.01}, "BUY", [100.1], []),
+        ({"max_hold_min": 2}, "BUY", [100], []),
+        ({"max_hold_min": 2}, "BUY", [100] * 5, ["time exit 100"]),
+        (PARTS, "BUY", [101.99], []),
+        (PARTS, "BUY", [102, 100, 102.01], ["partial take profit 25"]),
+        (PARTS, "SELL", [98, 96, 90], ["partial take profit 25", "partial take profit 50"]),
+        (PARTS, "BUY", [105, 106], ["partial take profit 75"]),
+        (PARTS | ADD, "BUY", [102, 103], ["partial take profit 25"]),
+        (ADD, "BUY", [101.99], []),
+        (ADD, "BUY", [102, 103.99], ["stop 90", "entry 50"]),
+        (ADD | {"max_adds": 2}, "SELL", [98, 96, 94], ["stop 110", "entry 50"] * 2),
+        (ADD | TRAIL, "BUY", [102, 103], ["stop 92", "entry 50", "trailing stop 92", *["trailing stop 93"] * 2]),
+    ],
+)
+def test_prices_in_orders_out(
+    exits: dict[str, Any], action: str, prices: list[float], orders: list[str], *, restarts: bool
+) -> None:
+    position, found = Position(exits, action), []
+    for price in prices:
+        if restarts:
+            position.restart()
+        found += position.trade_at(price)
+    assert found == orders
+    assert not all_of(AlertRaised, position.emitted)
+
+
+def test_a_scan_stops_at_the_first_close_that_reaches_a_level_and_at_no_high() -> None:
+    bars = [bar(5 + i, close, 120.0, 99.0) for i, close in enumerate((100.0, 100.49, 100.5, 101.0))]
+    assert Position(TRAIL | PARTS).desk.scan(Frame.of_events(bars, (BTC,)), 0, 4) == 2
+
+
+# Replacing a stop
+
+
+def test_the_old_stop_is_canceled_once_the_new_one_is_accepted_and_moves_wait_for_that() -> None:
+    position = Position(TRAIL)
+    new = only(OrderRequested, position.at(102) + position.at(104) + position.at(103))
+    assert (new.replaces, cancels(position.emitted)) == (position.stop.id, set())
+    answers = position.send(accepted(new, 7))
+    assert (cancels(answers), sent(answers)) == ({position.stop.id}, ["trailing stop 94"])
+
+
+def test_a_rejected_stop_leaves_the_old_one_and_is_tried_again_later() -> None:
+    position = Position(TRAIL)
+    [alert] = position.send(rejected(only(OrderRequested, position.at(102))))
+    assert isinstance(alert, AlertRaised)
+    assert sent(position.send(clock(5.99))) == []
+    assert only(OrderRequested, position.at(100)).replaces == position.stop.id
+
+
+def test_the_stop_is_restored_if_both_end() -> None:
+    position = Position(TRAIL)
+    new = only(OrderRequested, position.at(102))
+    assert position.send(canceled(position.stop, 5)) == []
+    assert only(OrderRequested, position.send(rejected(new))).trigger_distance == 10
+
+
+def test_a_moved_stop_that_the_venue_cancels_returns_at_its_new_price() -> None:
+    position = Position(TRAIL)
+    new = only(OrderRequested, position.at(102))
+    assert sent(position.send(accepted(new), canceled(new))) == ["trailing stop 92"]
+
+
+def test_the_new_stop_is_canceled_if_the_old_one_wins_the_race() -> None:
+    position = Position(TRAIL)
+    new = only(OrderRequested, position.at(102))
+    assert cancels(position.send(filled(position.stop, 90, minutes=5), accepted(new))) == {new.id}
+
+
+def test_an_exit_closes_what_a_stop_left_when_its_cancel_interrupted_it() -> None:
+    position = Position(TRAIL)
+    position.trade_at(102)
+    assert sent(position.send(filled(position.stop, 90, "30", 5), canceled(position.stop, 5))) == ["exit 70"]
+
+
+def test_a_trailing_stop_spends_its_side_until_the_next_vote() -> None:
+    position = Position(TRAIL)
+    new = only(OrderRequested, position.at(102))
+    position.send(accepted(new), canceled(position.stop, 5), filled(new, 92))
+    assert sent(position.at(100)) == []
+    assert "entry 100" in sent(position.send(vote(6, "BUY")))
+
+
+def test_a_vote_during_a_time_exit_does_not_enter_again() -> None:
+    position = Position({"max_hold_min": 1})
+    order = only(OrderRequested, position.at(100))
+    assert sent(position.send(vote(5, "BUY"), filled(order, 100)) + position.at(100)) == []
+
+
+# Parts and adds
+
+
+def test_a_take_profit_cancels_the_rest_of_its_entry_and_counts_what_has_filled() -> None:
+    position = Position(PARTS, fills="40")
+    answers = position.at(102)
+    assert (sent(answers), cancels(answers)) == (["partial take profit 10"], {position.entry.id})
+
+
+def test_only_the_rest_of_a_part_is_requested_again() -> None:
+    position = Position(PARTS)
+    part = only(OrderRequested, position.at(102))
+    assert sent(position.send(filled(part, 102, "10"), canceled(part))) == ["partial take profit 15"]
+
+
+def test_the_kill_switch_does_not_rely_on_a_partial_exit() -> None:
+    position = Position(PARTS)
+    position.at(102)
+    assert sent(position.command(KillSwitchPulled)) == ["exit 100"]
+
+
+@pytest.mark.parametrize(("limit", "orders"), [(10, []), (11, ["stop 90", "entry 1"]), (17, ["stop 90", "entry 50"])])
+def test_an_add_gets_only_the_room_that_the_position_leaves(limit: float, orders: list[str]) -> None:
+    assert Position(ADD, max_position_pct=limit).trade_at(110) == orders
+
+
+def test_a_stop_that_trades_cancels_an_add() -> None:
+    position = Position(ADD)
+    add = orders_in(position.at(102))["entry"]
+    assert add.id in cancels(position.send(filled(position.stop, 90, "1", 5)))
+
+
+def test_no_add_follows_a_vote_to_hold() -> None:
+    position = Position(ADD)
+    position.send(vote(4.5, "HOLD"))
+    assert sent(position.at(102)) == []
+
+
+@pytest.mark.parametrize(("is_stopped", "orders"), [(False, ["stop 90", "entry 50"]), (True, [])])
+def test_confirmation_counts_the_whole_position_and_lapses_with_it(orders: list[str], *, is_stopped: bool) -> None:
+    position = Position(ADD, confirm_above_notional=12_000)
+    asked = only(ConfirmationRequested, position.at(102))
+    position.send(*[filled(position.stop, 90, "1", 5)] * is_stopped)
+    assert sent(position.command(TradeConfirmed, confirmation=asked.id)) == orders
+
+
+@pytest.mark.parametrize("halt", [make_input(BookPaused, 4, "book", operator="ann"), backlog(4, 60)])
+def test_a_halted_book_manages_its_position_but_adds_nothing(halt: Event) -> None:
+    position = Position(TRAIL | PARTS | {"add_every_atr": 0.5, "max_hold_min": 3})
+    position.send(halt)
+    orders = [order for price in (101, 102, 102) for order in position.trade_at(price)]
+    assert orders == ["trailing stop 91", "partial take profit 25", "trailing stop 92", "time exit 75"]
+    assert only(TradeRejected, position.emitted).adds
+
+
+# A rule's changes
+
+
+@pytest.mark.parametrize(
+    ("percents", "low", "orders"),
+    [
+        ([59.9, 40.1], 99.49, []),
+        ([60, 60], 99, ["stop 90", "entry 20"]),
+        ([40, 40], 99, ["scale out 20"]),
+        ([100, 25], 99, ["stop 90", "entry 100", "scale out 150"]),
+        ([50], 99.5, ["rule stop 90.5"]),
+        ([50], 95, []),
+    ],
+)
+def test_the_book_follows_its_rule(percents: list[float], low: float, orders: list[str]) -> None:
+    position = Position({"follow_rule": True})
+    assert [o for each in percents for o in position.trade_at(100, low=float(low), volume=float(each))] == orders
+
+
+def test_a_rule_that_wants_almost_nothing_keeps_the_smallest_position() -> None:
+    position = Position({"follow_rule": True})
+    position.trade_at(100, low=99.0, volume=1e-6)
+    assert 0 < position.desk.portfolio.quantity(0) < 1
+
+
+def test_a_declined_add_leaves_the_rules_position_open() -> None:
+    position = Position({"follow_rule": True}, confirm_above_notional=12_000)
+    asked = only(ConfirmationRequested, position.at(100, low=99.0, volume=100.0))
+    assert sent(position.command(TradeDeclined, confirmation=asked.id)) == []
+
+
+def test_a_rule_is_told_when_it_has_no_adds_left() -> None:
+    answers = Position({"follow_rule": True, "max_adds": 0}).at(100, low=99.0, volume=100.0)
+    assert only(AlertRaised, answers).text == NO_MORE_ADDS
+
+
+# Settings
+
+
+def test_a_wider_trail_does_not_loosen_the_stop() -> None:
+    position = Position(TRAIL)
+    position.trade_at(104)
+    assert sent(position.restart(ExitSettings(trail_atr=8)) + position.at(110)) == []
+    assert sent(position.at(111)) == ["trailing stop 95"]
+
+
+def test_a_replacement_is_finished_after_exits_are_turned_off() -> None:
+    position = Position(TRAIL)
+    new = only(OrderRequested, position.at(104))
+    position.restart(ExitSettings())
+    assert cancels(position.send(accepted(new))) == {position.stop.id}
+
+
+def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
+    position = Position({})
+    assert "from the next position on" in only(AlertRaised, position.restart(ExitSettings(trail_atr=1))).text
+    assert sent(position.at(110)) == []
+
+
+@pytest.mark.parametrize(
+    ("exits", "strategy", "advice"),
+    [
+        (TRAIL, {"stop_atr": None}, "set strategy.stop_atr"),
+        ({"trail_after_atr": 1}, {}, "no stop trails"),
+        ({"take_profits": PARTS["take_profits"][::-1]}, {}, "rising"),
+        ({"take_profits": [{"at_atr": n, "close_pct": 50} for n in (1, 2)]}, {}, "less than 100"),
+        (PARTS, {"target_atr": 2}, "closes the position first"),
+        ({"follow_rule": True}, {}, "name a strategy file"),
+        (ADD | {"follow_rule": True}, {"rule": RULE}, "the rule decides the size"),
+    ],
+)
+def test_contradictions_are_refused(exits: dict[str, Any], strategy: dict[str, Any], advice: str) -> None:
+    with pytest.raises(BookError, match=advice):
+        make_book(exits=exits, strategy={"stop_atr": 5} | strategy)

@@ -1,0 +1,96 @@
+"""The executor replaces a stop without losing or doubling it, and carries out a desk's managed positions."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from decimal import Decimal
+
+import pytest
+
+from quorum.agents.rules.order import NOT_RESTING
+from quorum.schemas.venue import OrderReport, Placement, Refusal
+from tests.agents.builders import BTC
+from tests.executor.simulation import Session
+from tests.executor.test_duties import Case, every_kind
+
+NEW = Decimal(95)
+
+
+def move_stop(case: Case, *, is_refused: bool = False) -> list[object]:
+    """Request a stop at 95 for the one at 90. Return what rested at the venue whenever it was placed."""
+    place, rested = case.venue.place, list[object]()
+
+    def watched(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        if placements[0].trigger_price == NEW:
+            rested.append(case.stops())
+            if is_refused:
+                return Refusal(kind="invalid", reason="no")
+        return place(placements)
+
+    vars(case.venue)["place"] = watched
+    case.exit("new", role="stop", order_type="stop", trigger_price=NEW, protects="entry", replaces="stop")
+    case.run(3)
+    return rested
+
+
+@every_kind
+def test_both_stops_rest_at_once_only_where_the_venue_enforces_reduce_only(kind: str) -> None:
+    case = Case(kind).long()
+    assert move_stop(case) == [[(2, 90)] if kind == "perpetual" else []]
+    assert (case.last("new"), case.stops()) == ("OrderAccepted", [(2, 95)])
+    case.move(80)
+    assert not case.held()
+
+
+@every_kind
+def test_the_old_stop_rests_if_the_venue_refuses_the_new_one(kind: str) -> None:
+    case = Case(kind).long()
+    move_stop(case, is_refused=True)
+    assert (case.last("new"), case.stops(), case.differences()) == ("OrderRejected no", [(2, 90)], [])
+
+
+@every_kind
+def test_nothing_is_sold_twice_if_the_old_stop_fills_during_its_cancel(kind: str) -> None:
+    case = Case(kind).long()
+    case.faults.inject("fill_during_cancel")
+    move_stop(case)
+    case.move(80)
+    assert (case.last("stop"), case.held(), case.stops()) == ("OrderFilled", Decimal(0), [])
+
+
+@every_kind
+def test_a_stop_that_is_trading_is_not_replaced(kind: str) -> None:
+    case = Case(kind).long()
+    case.move(89, "0.5")
+    assert move_stop(case) == []
+    assert case.last("new") == f"OrderRejected {NOT_RESTING}"
+
+
+@every_kind
+def test_a_new_stop_that_the_price_has_passed_closes_the_position(kind: str) -> None:
+    case = Case(kind).long()
+    case.engine.set_price(BTC, Decimal(93))
+    move_stop(case)
+    assert (case.last("new"), case.held(), case.stops()) == ("OrderFilled", Decimal(0), [])
+
+
+@every_kind
+def test_a_stop_covers_what_a_partial_exit_leaves(kind: str) -> None:
+    case = Case(kind).long()
+    case.exit(quantity=Decimal("0.5"))
+    assert case.stops() == [(Decimal("1.5"), 90)]
+
+
+def test_sessions_with_managed_positions_keep_every_invariant() -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(40):
+        session = Session(seed, exits=True)
+        try:
+            session.run()
+        except AssertionError as error:
+            pytest.fail(f"{error}; see `python -m benchmarks.executor --exits --first {seed} --seeds 1`")
+        counts += session.counts
+    assert all(
+        counts[name] for name in ("trailing_stop", "break_even_stop", "partial_take_profit", "time_exit", "adds")
+    )

@@ -1,0 +1,61 @@
+"""Hostile markets for books with `exits`. `python -m benchmarks.hostile --exits` tries more."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import get_args
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.pipeline import Desk
+from quorum.schemas.base import Event
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.execution import ExitKind, OrderRequested
+from quorum.strategies.runtime import REPLAY
+from tests.agents.scene import all_of
+from tests.simulation.checker import violations
+from tests.simulation.hostile import INPUTS, Run, managed_scenario_of, run
+
+SEEDS = range(40)
+
+
+@cache
+def came_of(seed: int) -> Run:
+    return run(managed_scenario_of(seed))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_exit_or_add_breaks_an_invariant(seed: int) -> None:
+    scenario, events = came_of(seed)
+    assert violations(scenario.book, events) == []
+    assert len({event.id for event in events}) == len(events)
+
+
+@pytest.mark.parametrize("seed", range(15))
+def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) -> None:
+    scenario, events = came_of(seed)
+    desk, log = Desk(scenario.book, REPLAY), list[Event]()
+    for entry in (event for event in events if type(event) in INPUTS):
+        log += [entry, *desk.apply(entry)]
+        if entry.seq % 17 == 0:
+            saved, desk = desk.snapshot(), Desk(scenario.book, REPLAY)
+            desk.restore(saved)
+    assert log == events
+
+
+def test_the_seeds_cover_adds_and_every_kind_of_exit() -> None:
+    events = [event for seed in SEEDS for event in came_of(seed).events]
+    assert {order.exit_kind for order in all_of(OrderRequested, events)} == {None, *get_args(ExitKind)}
+    assert any(approval.adds_to for approval in all_of(TradeApproved, events))
+
+
+def test_the_checker_finds_a_stop_that_loosens() -> None:
+    (scenario, events), stop = next(
+        (came_of(seed), order)
+        for seed in SEEDS
+        for order in all_of(OrderRequested, came_of(seed).events)
+        if order.replaces and order.side == "buy"
+    )
+    loose = replace(stop, trigger_price=stop.trigger_price and stop.trigger_price * 10)
+    assert [found.kind for found in violations(scenario.book, [*events[: events.index(stop)], loose])] == ["exits"]

@@ -132,7 +132,12 @@ def main() -> None:
         range(arguments.seed, arguments.seed + arguments.runs), "replaying", console=Console(stderr=True)
     ):
         finished, found = check_seed(
-            seed, edits=arguments.edits, styles=arguments.styles, exits=arguments.exits, checks=arguments.checks, breakers=arguments.breakers
+            seed,
+            edits=arguments.edits,
+            styles=arguments.styles,
+            exits=arguments.exits,
+            checks=arguments.checks,
+            breakers=arguments.breakers,
         )
         counts.update(counted(finished.events))
         if arguments.show:

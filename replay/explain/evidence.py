@@ -16,8 +16,8 @@ from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
-from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, forced_by
+from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
 
 Answer = VerdictGiven | VerdictFailed

@@ -88,8 +88,11 @@ class Session:
         if exits:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}
             book |= {"strategy": strategy | {"mode": "consensus"}, "models": 3}
-        self.has_exits = exits
-        self.trade_rate = random.choice((0.03, 0.1)) if exits else 0.1
+        self.has_exits, self.trade_rate = exits, 0.1
+        if exits and random.random() < 0.25:  # positions last until their time is up
+            book["strategy"] |= {"stop_atr": 3, "target_atr": None}
+            book["exits"] |= {"max_hold_min": 1, "trail_atr": 2, "trail_pct": None, "break_even_atr": None}
+            self.trade_rate = 0.03
         self.world = World(self.engine, venue, self.clock.advance, account, **book)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
         self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6

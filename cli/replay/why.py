@@ -1,4 +1,4 @@
-"""`quorum why`: explains a model's verdict, with prompt, reply and outcome, or the decisions behind an order."""
+"""`quorum why`: explains a model's verdict, the decisions behind an order, or why there was no trade."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _JSON = typer.Option("--json", help="Print one JSON object.")
 
 def register(app: typer.Typer) -> None:
     """Add the command group."""
-    app.add_typer(commands, help="Explain a model's verdict, or an order.")
+    app.add_typer(commands, help="Explain a model's verdict, an order, or why there was no trade.")
 
 
 @commands.command("verdict")
@@ -74,6 +74,32 @@ def order(id: Annotated[str, _ID], run: Annotated[Path, _RUN], as_json: Annotate
 
     found = explain(run, order_id(RunFinder(_run(run)), id))
     _write(found, as_json, order_lines(found))
+
+
+@commands.command("not")
+def no_trade(
+    book: Annotated[str, typer.Argument(metavar="BOOK", help="A run's folder, a BOOK.yaml, or a live book's name.")],
+    at: Annotated[str | None, typer.Option(help="UTC: 2017-03-01T12:00. Default: the end.", metavar="TIME")] = None,
+    since: Annotated[
+        str | None,
+        typer.Option("--from", help="List misses from here. Default: a day back, or a whole run.", metavar="TIME"),
+    ] = None,
+    each: Annotated[bool, typer.Option("--each", help="List every miss, not only the nearest of its kind.")] = False,
+    archive: Annotated[str | None, typer.Option(help="Data for a BOOK.yaml. Default: the book's.")] = None,
+    as_json: Annotated[bool, _JSON] = False,
+) -> None:
+    """Show why a book did not trade, and what it would have needed.
+
+    Prints what stood in the way at that moment: a halt, the warm-up, the vote, the rule. Then it lists refused entries
+    and votes that fell short, each with its limit and value, the nearest miss first. A BOOK.yaml is replayed first.
+
+    Example: quorum why not examples/btc.yaml --at 2024-01-03T12:00
+    """
+    from quorum.cli.replay.why_not import answer, lines
+    from quorum.cli.span import parse_span
+
+    found = answer(book, *parse_span(since, at, ("--from", "--at")), archive, each=each)
+    _write(found, as_json, lines(found))
 
 
 def _write(found: msgspec.Struct, as_json: bool, lines: Iterator[str]) -> None:

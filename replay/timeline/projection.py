@@ -153,7 +153,9 @@ class Projection:
             return "stopped"
         if isinstance(self._halt, control.KillSwitchPulled):
             return "closing" if self._positions or self._orders else "killed"
-        return "paused" if self._halt else "running"
+        halted = {each.key for each in self._breakers.values() if each.action in decisions.HALTING}
+        is_halted = self.book.name in halted or all(each.id in halted for each in self.book.instruments)
+        return "paused" if self._halt else "halted" if is_halted else "running"
 
     def _instrument(self, name: str, seq: int) -> InstrumentState:
         price, last = self._market.price(name, seq), self._market.last_event(name, seq, self.book.name)

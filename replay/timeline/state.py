@@ -21,7 +21,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderRequested
 
-Status = Literal["running", "paused", "closing", "killed", "stopped", "retired"]
+Status = Literal["running", "halted", "paused", "closing", "killed", "stopped", "retired"]
 QuestionEnd = ConsensusReached | ConsensusFailed | QuestionScreened
 
 

@@ -12,9 +12,10 @@ from quorum.agents.rules.sizing import When, proposed_again
 from quorum.agents.strategy import RETRY_S
 from quorum.replay.formats import moment, span
 from quorum.replay.timeline.describe import describe
+from quorum.replay.timeline.misses import Miss, misses, setting_of
 from quorum.replay.timeline.state import BookState, InstrumentState
 from quorum.replay.timeline.timeline import Timeline
-from quorum.schemas.base import NS_PER_S, Event, venue_of
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
@@ -23,6 +24,7 @@ from quorum.schemas.events.execution import OrderRejected, OrderRequested
 Stage = Literal["halt", "breaker", "data", "position", "confirmation", "vote", "rule", "risk", "venue"]
 _SIDE = {"BUY": 1, "SELL": -1, "HOLD": 0}
 RECENT_ORDERS = 500
+RECENT_BARS = 30
 
 
 class Obstacle(msgspec.Struct, frozen=True):
@@ -37,27 +39,39 @@ class Obstacle(msgspec.Struct, frozen=True):
 
 
 class WhyNot(msgspec.Struct, frozen=True, kw_only=True):
-    """The obstacles after journal entry `seq`, by instrument."""
+    """The obstacles after journal entry `seq`, by instrument, and the misses between `since` and then."""
 
     seq: int
     at: int
     instruments: dict[str, list[Obstacle]]
+    since: int
+    misses: list[Miss]
+    caveats: list[str]
 
 
-def why_not(timeline: Timeline, seq: int) -> WhyNot:
-    """Return what kept a book from opening a position after a journal entry."""
+def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: bool = False) -> WhyNot:
+    """Return what kept a book from opening a position after a journal entry.
+
+    Misses go back to `since`, by default a day or `RECENT_BARS`, whichever is longer. `each` leaves them ungrouped.
+    """
     state, book = timeline.state_at(seq), timeline.book_at(seq)
     found = {}
     for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
         obstacles = [*_halts(book, state, instrument), *_data(timeline, state, held)]
-        if busy := [each for k in listings for each in _busy(timeline, state, state.instruments[k])]:
+        if busy := [trade for k in listings for trade in _busy(timeline, state, state.instruments[k])]:
             obstacles += busy
         elif (lead := book.instruments[listings[0]].id) != instrument.id:
             obstacles.append(Obstacle("venue", f"It is traded on the signal of {lead}.", setting="execution.route"))
         else:
             obstacles += [*_signals(timeline, book, instrument, held), *_setbacks(timeline, book, state, held)]
         found[instrument.id] = obstacles or [_waiting_for_rule(book, instrument, held)]
-    return WhyNot(seq=seq, at=state.at, instruments=found)
+    if since is None:
+        since = state.at - max(NS_PER_DAY, RECENT_BARS * book.features.bar_s * NS_PER_S)
+    before = timeline.seq_at(since - 1)
+    first = before + (timeline.time_at(before) < since)
+    missed = misses(timeline, first, seq, each=each) if first <= seq else []
+    since = max(since, timeline.time_at(timeline.first_seq))
+    return WhyNot(seq=seq, at=state.at, instruments=found, since=since, misses=missed, caveats=timeline.caveats)
 
 
 def _shown_by(stage: Stage, event: Event, then: str = "", setting: str = "") -> Obstacle:
@@ -86,7 +100,7 @@ def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obs
         yield Obstacle("risk", f"The venue is closed until {opens} UTC.", setting="risk.hours")
     for breaker in state.breakers:
         if breaker.key in (state.book, instrument.id) and breaker.action != "alert":
-            yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, "breakers")
+            yield Obstacle("breaker", f"{describe(breaker)}.", breaker.id, setting_of(breaker.rule) or "breakers")
 
 
 def _data(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
@@ -118,7 +132,9 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
             yield _shown_by("venue", working.order, then)
     if held.quantity:
         side = "long" if held.quantity > 0 else "short"
-        sentence = f"The book is already {side} {abs(held.quantity):f}, and it does not add to a position."
+        exits = timeline.book_at(state.seq).exits
+        adds = "adds only as `exits` says" if exits.add_every_atr or exits.follow_rule else "does not add to a position"
+        sentence = f"The book is already {side} {abs(held.quantity):f}, and it {adds}."
         if _is_manual(timeline, timeline.get(held.position_event)):
             sentence += " This is a manual trade, so the strategy stands aside until it is closed."
         yield Obstacle("position", sentence, held.position_event)
@@ -168,10 +184,8 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
     is_advisory = book.strategy.mode == "advisory"
     grounds = held.wanted if is_advisory else held.signal
     retried_by = state.at - (RETRY_S + book.features.bar_s) * NS_PER_S
-    if held.refusal and _still_counts(held.refusal, grounds, retried_by):
-        limit = held.refusal.limit
-        setting = f"risk.{limit}" if limit in book.risk.__struct_fields__ else ""
-        yield _shown_by("risk", held.refusal, "That was the last attempt to enter.", setting)
+    if held.refusal and not held.refusal.adds and _still_counts(held.refusal, grounds, retried_by):
+        yield _shown_by("risk", held.refusal, "That was the last attempt to enter.", setting_of(held.refusal.limit))
         return
     recent: list[PositionChanged | OrderRejected] = timeline.up_to(
         state.seq, RECENT_ORDERS, (PositionChanged, OrderRejected)

@@ -13,7 +13,7 @@ from quorum.agents.rules.money import ZERO, plain, subtract
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
-from quorum.schemas.events.decisions import BreakerAction, ConfirmationRequested, NewsFlagged
+from quorum.schemas.events.decisions import HALTING, BreakerAction, ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
@@ -32,10 +32,17 @@ ANSWERED_NS = NS_PER_MIN
 """A desk that has come this far beyond a command, in ns, has processed it."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
-State = Literal["running", "paused", "closing", "killed", "behind", "no worker", "no venue", "stopped", "retired"]
+State = Literal[
+    "running", "halted", "paused", "closing", "killed", "behind", "no worker", "no venue", "stopped", "retired"
+]
+
+
+class _Instrument(msgspec.Struct):
+    id: str
 
 
 class _Settings(msgspec.Struct):
+    instruments: list[_Instrument] = []
     accounts: dict[str, msgspec.Raw] = {}
 
 
@@ -87,6 +94,7 @@ class BookView(msgspec.Struct, kw_only=True):
     warm_at: int = 0
     """Expected time at which the book has these bars, in ns."""
     alert: AlertRaised | ProcessingFailed | None = None
+    instruments: tuple[str, ...] = ()
     accounts: tuple[str, ...] = ()
     """Venues at which the book trades real money."""
     executors: dict[str, ExecutorReported] = {}
@@ -96,7 +104,8 @@ class BookView(msgspec.Struct, kw_only=True):
         """Note what the view needs of new settings, even if a newer version wrote them."""
         self.has_settings = True
         with suppress(*UNREADABLE):
-            self.accounts = tuple(msgspec.json.decode(event.settings, type=_Settings).accounts)
+            settings = msgspec.json.decode(event.settings, type=_Settings)
+            self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
         if event.seq == 1:
             self.begun_at = event.observed_at
 
@@ -149,7 +158,13 @@ class BookView(msgspec.Struct, kw_only=True):
             return "no worker"
         if not is_old and any(self.venue_problems(now)):
             return "no venue"
-        return "behind" if is_old else self.command or "running"
+        return "behind" if is_old else self.command or ("halted" if self.is_halted else "running")
+
+    @property
+    def is_halted(self) -> bool:
+        """Return whether breakers block entries in every instrument."""
+        halted = {name.partition(" ")[2] for name, action in self.breaker_actions.items() if action in HALTING}
+        return "" in halted or (bool(self.instruments) and halted.issuperset(self.instruments))
 
     def profit_today(self, now: int) -> Decimal | None:
         """Return the profit since 00:00 UTC as of `equity_at`; None if today's mark or the one before is unknown."""

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.api import commanding
-from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled
+from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled, RulesChanged
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.operators import public_key
 from tests.api.serving import serving
@@ -77,3 +77,11 @@ def test_a_token_signs_only_if_it_was_issued_to(kafka: Kafka, tmp_path: Path, mo
     unsigned, signed = entries(kafka, BookPaused)
     assert (unsigned.operator, unsigned.signature) == ("token:ann", "")
     assert (signed.operator, signed.id.partition("/")[0]) == ("ann", "token:bot")
+
+
+def test_limits_change_within_the_books_bounds(kafka: Kafka) -> None:
+    with serving_live(kafka) as server:
+        ann = server.person()
+        assert [send(ann, "limits", changes={"order_pct": pct})["code"] for pct in (1, 999)] == [200, 409]
+        assert "needs `changes`" in send(ann, "limits")["detail"]
+    assert {(each.operator, each.reason) for each in entries(kafka, RulesChanged)} == {("web:ann", "time to limits")}

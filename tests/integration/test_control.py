@@ -14,7 +14,14 @@ import pytest
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TextAccepted, TextRejected, TradeDeclined
+from quorum.schemas.events.control import (
+    BookPaused,
+    KillSwitchPulled,
+    RulesChanged,
+    TextAccepted,
+    TextRejected,
+    TradeDeclined,
+)
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
@@ -238,3 +245,15 @@ def test_rejects_confirming_an_expired_or_unknown_trade(kafka: Kafka, name: str)
 def test_reports_that_there_are_no_dead_letters(kafka: Kafka) -> None:
     assert quorum("letters", "list").out == "no dead letters\n"
     assert "no dead letter at news/0/1" in quorum("letters", "show", "news/0/1").err
+
+
+def test_limits_change_with_who_and_why_and_why_not_reads_the_live_book(kafka: Kafka) -> None:
+    with sequencing(kafka), deciding(kafka):
+        lowered = patiently("control", "limits", "btc", "order_pct=1", "--reason", "thin", "--operator", "ann")
+        assert "at most" in patiently("control", "limits", "btc", "order_pct=999", "--reason", "greed").err
+        patiently("control", "pause", "btc", "--reason", "lunch", "--operator", "ann")
+        assert "paused by ann: lunch" in quorum("why", "not", "btc").out
+        assert "live books: btc" in quorum("why", "not", "eth").err
+    event = entry(kafka, reported_seq(lowered))
+    assert isinstance(event, RulesChanged)
+    assert (event.operator, event.reason, event.changes) == ("ann", "thin", {"order_pct": 1.0})

@@ -322,3 +322,15 @@ def test_lag_is_the_number_of_unprocessed_journal_entries() -> None:
 def test_does_not_show_a_book_known_only_from_a_command() -> None:
     seen = overview([command(BookPaused, 1, key="misspelt"), processed(1)])
     assert [view.book for view in seen.in_order()] == ["b"]
+
+
+@pytest.mark.parametrize(
+    ("key", "action", "expected"),
+    [("b", "stop", "halted"), (BTC, "close", "halted"), ("ETH@x", "stop", "running"), ("b", "ask", "running")],
+)
+def test_a_book_is_halted_while_breakers_block_all_its_instruments(key: str, action: str, expected: str) -> None:
+    settings = event(BookChanged, 1, settings=f'{{"instruments": [{{"id": "{BTC}"}}]}}')
+    seen = overview([settings, event(BreakerTripped, 2, key=key, rule="spread", action=action), processed(3)])
+    assert state(seen) == expected
+    seen.apply(event(BreakerReset, 4, key=key, rule="spread"))
+    assert state(seen) == "running"

@@ -7,6 +7,7 @@ import { whyLink } from "../parts/events.js";
 import { vote } from "../parts/evidence.js";
 
 const BLOCKING = new Set(["halt", "breaker", "data", "risk", "venue"]);
+const MAX_MISSES = 3;
 const MAX_PENDING = 8;
 
 export function positionsCard({ instruments, orders, cash, changed_limits }) {
@@ -67,15 +68,21 @@ export function pendingCard({ confirmations, questions, flagged }) {
   );
 }
 
-export function whyNotCard({ instruments }) {
+export function whyNotCard({ instruments, misses }) {
   const all = Object.entries(instruments);
   const obstacle = ({ stage, sentence, event, setting }) =>
     h("li", badge(stage, BLOCKING.has(stage) && "bad"), " ", sentence, " ",
       setting && [h("code.soft", setting), " "],
       event && whyLink(event, "Why?"),
     );
+  const lack = ({ limit, limit_value, value, needed }) =>
+    [limit && h("code.soft", limit), limit_value && ` is ${limit_value}`, value && `, found ${value}`,
+      limit ? ": needed " : "Needed ", needed, ". "];
+  const miss = ({ instrument, at, event, shortfalls }) =>
+    h("p", whyLink(event, time(at)), " ", all.length > 1 && [name(instrument), " "], shortfalls.map(lack));
+  const nearest = misses.length > 0 && h("div.group", h("h3", "Nearest misses"), misses.slice(0, MAX_MISSES).map(miss));
   return card("Why no new trade", all.map(([instrument, obstacles]) =>
-    [all.length > 1 && h("h3", name(instrument)), h("ul.group", obstacles.map(obstacle))]));
+    [all.length > 1 && h("h3", name(instrument)), h("ul.group", obstacles.map(obstacle))]), nearest);
 }
 
 export function votesCard({ instruments }) {

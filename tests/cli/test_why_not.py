@@ -1,0 +1,31 @@
+"""`quorum why not` on a book's file and on a run."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.cli.commands import SESSION, quorum, refusal
+
+BOOK = SESSION / "book.yaml"
+
+
+def test_a_run_and_its_file_give_the_same_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QUORUM_RISK_MAX_ORDERS_PER_DAY", "1")
+    assert quorum("replay", BOOK, "--out", tmp_path, "--no-report").code == 0
+    answer = quorum("why", "not", tmp_path).out
+    assert "risk.max_orders_per_day is 1, found 1: needed fewer entries that day, or a limit of 2 or more" in answer
+    assert "The last price is" not in answer
+    assert quorum("why", "not", BOOK).out.startswith(answer)
+
+    early = json.loads(quorum("why", "not", tmp_path, "--at", "2024-01-01T00:03", "--json").out)
+    assert "warming up" in early["instruments"]["BTC/USD@test"][0]["sentence"]
+    assert not early["misses"]
+    assert "covers 2024-01-01" in refusal("why", "not", tmp_path, "--at", "2025-01-01")
+
+
+@pytest.mark.parametrize(("book", "words"), [("gone.yaml", "no such file"), ("runs/gone", "not the folder of a run")])
+def test_a_missing_path_is_not_taken_for_a_live_book(book: str, words: str) -> None:
+    assert words in refusal("why", "not", book)

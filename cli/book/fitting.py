@@ -91,6 +91,7 @@ class Fitted(NamedTuple):
             "bias_ttl_min": 4 * every_min,
             "max_price_age_s": max(300, 120 * bar_min),
             "flash_move_pct": self.flash_move_pct,
+            "max_move_pct": "null" if is_long else 10.0,  # a long bar does not show a move of five minutes
             "max_volume_pct": self.max_volume_pct,
             "cooldown_min": window_min,
             "voter_ms": 0 if is_long else 200,

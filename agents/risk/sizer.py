@@ -81,7 +81,7 @@ class Sizer:
             price=to_tick(price, tick),
             clamps=[],
             max_notional=ZERO,
-            adds_to=self._orders.open_on(index, side),
+            adds_to=entry.adds_to,
             **levels_on_tick(event, tick, side),
         )
         wanted = self._size.wanted(self.limits, event, sizing, unit, equity)

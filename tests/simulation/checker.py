@@ -40,6 +40,7 @@ from quorum.schemas.events.execution import (
     OrderRequested,
     PositionAdjusted,
 )
+from quorum.schemas.events.market import BarClosed
 from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation, price_of
 from tests.simulation.entries import Entries
 from tests.simulation.exits import mismanaged
@@ -173,6 +174,14 @@ class Checker:
         return (
             most is not None and self._approved_today[self._now // NS_PER_DAY] >= most
         ) or self.accounts.equity() <= 0
+
+    def traded_at(self, fill: OrderFilled) -> int:
+        """Return the latest time of a fill's trade. A bar ends just before the time that it and its fills carry."""
+        seen_at = fill.observed_at - self.latency_ns
+        rows = (row for row in reversed(self._market) if row.key == fill.key and row.observed_at <= seen_at)
+        row = next(rows, None)
+        is_close = isinstance(row, BarClosed) and row.occurred_at == fill.occurred_at
+        return fill.occurred_at - is_close
 
     def _orders_on(self, instrument: str) -> list[Order]:
         return [order for order in self.orders.values() if order.request.instrument == instrument]

@@ -34,7 +34,7 @@ class Freshness:
             self._check_entry(event, checker)
         elif isinstance(event, OrderFilled) and event.order in checker.orders:
             order = checker.orders[event.order].request
-            if 0 < order.expires_at < event.occurred_at:
+            if 0 < order.expires_at < checker.traded_at(event):
                 late_s = (event.occurred_at - order.expires_at) / NS_PER_S
                 self._report("filled after expiry", event, order.instrument, f"filled {late_s:g} s after its time")
 

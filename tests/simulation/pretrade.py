@@ -59,7 +59,7 @@ def faults(event: Event, checker: Checker) -> Iterator[str]:
         yield from _of_approval(event, checker)
     order = checker.orders.get(event.order) if isinstance(event, OrderFilled) else None
     if isinstance(event, OrderFilled) and order and order.decision and order.request.role == "entry":
-        if is_barred(checker.book, event.key, event.occurred_at):
+        if is_barred(checker.book, event.key, checker.traded_at(event)):
             yield "filled while closed or restricted"
         collar, last = checker.limits["collar_last_bps"], order.decision.prices[event.key]
         if collar and order.sign * (event.price - last) > last * (collar / 10_000 + ROUNDING):

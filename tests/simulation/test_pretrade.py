@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
+from msgspec.structs import replace
 
 from quorum.agents.pipeline import Desk
 from quorum.schemas.base import Event
+from quorum.schemas.book.risk import Group, TradingHours
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, run, styled_scenario_of
 from tests.simulation.pretrade import with_checks
+from tests.simulation.test_styles import came_of
 
 SEEDS = range(15)
 
@@ -26,7 +31,16 @@ def test_the_checks_hold_in_bulk_and_event_by_event_with_restarts(seed: int) -> 
     assert log == events
 
 
-def test_the_checker_finds_every_kind_of_fault_in_runs_without_the_checks() -> None:
-    runs = (run(styled_scenario_of(seed)) for seed in SEEDS)
-    found = (each for scenario, events in runs for each in violations(with_checks(scenario).book, events))
-    assert len({each.text for each in found if each.kind == "pre-trade"}) == 5
+@pytest.mark.parametrize(
+    ("limits", "fault"),
+    [
+        ({"max_net_exposure_pct": 0.1}, "beyond the net exposure"),
+        ({"groups": {"a": Group(instruments=("A/USD",), max_exposure_pct=0.1)}}, "beyond a group's exposure"),
+        ({"max_open_orders": 1}, "too many open orders"),
+        ({"collar_last_bps": 0.1}, "filled outside the collar"),
+        ({"hours": {"x": TradingHours(sessions=("00:00-00:01",))}}, "filled while closed or restricted"),
+    ],
+)
+def test_the_checker_finds_a_limit_that_was_not_applied(limits: dict[str, Any], fault: str) -> None:
+    runs = ((replace(each.book, risk=replace(each.book.risk, **limits)), log) for each, log in map(came_of, range(30)))
+    assert any(found.text == fault for book, log in runs for found in violations(book, log))

@@ -75,8 +75,9 @@ class Entry(msgspec.Struct):
     equity: Decimal
     """What percentages refer to: the portfolio's equity, but at least zero."""
     calendar: Calendar | None
+    adds_to: Decimal = ZERO
+    """Quantity that is held or in flight on this side of the instrument. `held` is its notional."""
     held: Decimal = ZERO
-    """Notional that is held or in flight on this side of the instrument."""
     passed: list[Checked] = []
 
 

@@ -40,7 +40,7 @@ class Checks:
         instrument, equity = facts.book.instruments[index], max(facts.portfolio.equity(), ZERO)
         entry = Entry(facts, standing, terms, now, index, instrument, side, price, equity, self._calendars[index])
         if quantity := facts.orders.open_on(index, side):
-            entry.held = multiply(quantity, multiply(price, instrument.multiplier))
+            entry.adds_to, entry.held = quantity, multiply(quantity, multiply(price, instrument.multiplier))
         failed: list[Checked] = []
         for row in self._rejecting:
             found = row.measure(entry)
@@ -63,7 +63,8 @@ class Checks:
     def cut(self, entry: Entry, sizing: Sizing, notional: Decimal, own: OwnRisk | None) -> Denial | None:
         """Set an entry's size to what the table and the book's own rules leave of `notional`, or deny it."""
         instrument, bounds = entry.instrument, self._bounds(entry)
-        unit, caps = multiply(entry.price, instrument.multiplier), list[Bound]()
+        unit = multiply(entry.price, instrument.multiplier)
+        caps: list[Bound] = []
         if own and (allowed := min(sizing.wanted, *(bound.most for bound in bounds))) > ZERO:
             answer = own.bounds(entry.now, sizing, allowed)
             if isinstance(answer, Denial):

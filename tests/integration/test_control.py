@@ -27,6 +27,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL, unpack
+from quorum.streams.ops.changes import request_changes
 from tests.agents.builders import BTC, bar, make_book
 from tests.cli.commands import CommandResult, quorum
 from tests.integration.test_status import BOOK, PARTITION, deciding, patiently, sequencing, wait_for_leaders
@@ -249,6 +250,7 @@ def test_reports_that_there_are_no_dead_letters(kafka: Kafka) -> None:
 
 def test_limits_change_with_who_and_why_and_why_not_reads_the_live_book(kafka: Kafka) -> None:
     with sequencing(kafka), deciding(kafka):
+        request_changes(kafka, [BOOK], "test")  # `why not` reads the settings from the log
         lowered = patiently("control", "limits", "btc", "order_pct=1", "--reason", "thin", "--operator", "ann")
         assert "at most" in patiently("control", "limits", "btc", "order_pct=999", "--reason", "greed").err
         patiently("control", "pause", "btc", "--reason", "lunch", "--operator", "ann")

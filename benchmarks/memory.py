@@ -94,14 +94,15 @@ def speed() -> None:
     saved = host.saved()
     save_ms, restore_ms = cpu_ms(lambda: encode(host.saved())), cpu_ms(lambda: host.restore(saved))
     print(f"snapshot: {len(encode(saved)) / 1e6:.1f} MB, {save_ms:.0f} ms to save, {restore_ms:.0f} ms to restore")
-    minutes = np.arange(500_000)
+    minutes = np.arange(50_000)
     frame, full, ratios = minute_bars(START + minutes * NS_PER_MIN, [100 + minutes / 1e4] * 5), desk.snapshot(), []
-    for turn in range(16):
+    for turn in range(100):
         desks = Desk(book_with(None)), Desk(book_with({}))
-        desks[1].restore(full)
+        for each in desks:  # the one without a memory ignores the trades
+            each.restore(full)
         took = {i: cpu_ms(partial(replay, desks[i], frame)) for i in (turn % 2, 1 - turn % 2)}
         ratios.append(took[1] / took[0])
-    print(f"{len(frame):,} quiet bars: {100 * (median(ratios) - 1):+.1f} % with the memory (median of 16 pairs)")
+    print(f"{len(frame):,} quiet bars: {100 * (median(ratios) - 1):+.1f} % with the memory (median of 100 pairs)")
     if typical >= 1 or median(ratios) > MAX_SLOWDOWN:
         sys.exit("the memory is too slow")
 

@@ -14,12 +14,13 @@ import msgspec
 import numpy as np
 
 from quorum.agents.agent import NEVER, Handler
-from quorum.agents.breakers.board import Board, BreakersState, OpenTrade, Trip, midnight_after
+from quorum.agents.breakers.board import Board, BreakersState, Trip, midnight_after
+from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.invariants import broken_by, implausible, misadjusted
 from quorum.agents.rules.limits import equity_of, fall_pct
-from quorum.agents.rules.money import ZERO, add, subtract
+from quorum.agents.rules.money import ZERO, subtract
 from quorum.agents.rules.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, PEAK, Limits
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -245,17 +246,10 @@ class Breakers(Board):
     def _count_trade(self, event: PositionChanged) -> list[Event]:
         """Count consecutive losing trades, after fees. A trade ends when its position is closed or reversed."""
         limit, state = self.book.breakers.max_losing_streak, self.state
-        k = self.index_of[event.instrument]
-        trade = state.trades[k]
-        if event.reason == "funding" and not trade.side:  # its trade has been counted
+        pnl = state.trades[self.index_of[event.instrument]].book(event)
+        if pnl is None:
             return []
-        trade.pnl = subtract(add(trade.pnl, event.realised_pnl), event.fee)
-        side = (event.quantity > ZERO) - (event.quantity < ZERO)
-        if trade.side in (side, 0):
-            trade.side = side
-            return []
-        state.trades[k] = OpenTrade(side=side)
-        state.losing_streak = state.losing_streak + 1 if trade.pnl < ZERO else 0
+        state.losing_streak = state.losing_streak + 1 if pnl < ZERO else 0
         if limit is not None and state.losing_streak >= limit:
             streak, state.losing_streak = state.losing_streak, 0
             return self._trip(event, "losing_streak", streak)

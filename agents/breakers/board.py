@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from decimal import Decimal
-
 import msgspec
 import numpy as np
 
 from quorum.agents.agent import NEVER, Agent, State
-from quorum.agents.rules.money import ZERO
+from quorum.agents.memory.trip import OpenTrade
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
 from quorum.schemas.events.decisions import HALTING, Breaker, BreakerAction, BreakerReset, BreakerTripped
@@ -26,15 +24,6 @@ class Trip(msgspec.Struct, gc=False):
     action: BreakerAction = "stop"
     again: tuple[int, float] | None = None
     """Time and value of the last breach that has not been announced. It extends the breaker when its time is up."""
-
-
-class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
-    """A round trip in progress, from flat or a reversal until the position is closed or reversed."""
-
-    side: int = 0
-    """1 long, -1 short, 0 flat."""
-    pnl: Decimal = ZERO
-    """Realized PnL less fees. The fee of a fill that reverses the position belongs to the trade that it ends."""
 
 
 class BreakersState(State, kw_only=True):

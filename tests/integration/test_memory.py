@@ -23,7 +23,7 @@ from tests.integration.test_desk import HISTORY, PARTITION, process_all, publish
 
 def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SNAPSHOT_EVERY_NS", 0)
-    rag, records = RagSettings(max_trades=150_000), publish(kafka, HISTORY, 1)
+    rag, records = RagSettings(max_trades=150_000, max_age_days=0.1), publish(kafka, HISTORY, 1)
     old = BookHost(HISTORY.book.name, replace(HISTORY.book, rag=rag))
     old.feed(HISTORY.journal[: records[0]])
     assert old.running.desk

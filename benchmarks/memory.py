@@ -26,6 +26,7 @@ from quorum.agents.pipeline import Desk
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.log import NoLog
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.memory import RagSettings
@@ -92,17 +93,20 @@ def speed() -> None:
     typical, slow = np.percentile(times[1:], (50, 99))
     print(f"lookup among {TRADES:,} trades: median {typical:.2f} ms, 99th percentile {slow:.2f} ms")
     saved = host.saved()
-    save_ms, restore_ms = cpu_ms(lambda: encode(host.saved())), cpu_ms(lambda: host.restore(saved))
+    save_ms = cpu_ms(lambda: encode(host.saved()))
+    restore_ms = cpu_ms(lambda: host.restore(saved))
     print(f"snapshot: {len(encode(saved)) / 1e6:.1f} MB, {save_ms:.0f} ms to save, {restore_ms:.0f} ms to restore")
-    minutes = np.arange(50_000)
-    frame, full, ratios = minute_bars(START + minutes * NS_PER_MIN, [100 + minutes / 1e4] * 5), desk.snapshot(), []
-    for turn in range(100):
-        desks = Desk(book_with(None)), Desk(book_with({}))
-        for each in desks:  # the one without a memory ignores the trades
-            each.restore(full)
-        took = {i: cpu_ms(partial(replay, desks[i], frame)) for i in (turn % 2, 1 - turn % 2)}
+    spans = np.arange(2_000_000).reshape(200, -1)
+    frames = [minute_bars(START + minutes * NS_PER_MIN, [100 + minutes / 1e4] * 5) for minutes in spans]
+    runs = [
+        Engine(each, SimulatedExchange(each.book), RandomModels(0), NoLog()).run(frames)
+        for each in (Desk(book_with(None)), desk)
+    ]
+    ratios = []
+    for turn in range(len(frames)):  # the price only rises, so the first frame has the only entry
+        took = {i: cpu_ms(partial(next, runs[i])) for i in (turn % 2, 1 - turn % 2)}
         ratios.append(took[1] / took[0])
-    print(f"{len(frame):,} quiet bars: {100 * (median(ratios) - 1):+.1f} % with the memory (median of 100 pairs)")
+    print(f"{spans.size:,} quiet bars: {100 * (median(ratios) - 1):+.1f} % with the memory (median of 200 spans)")
     if typical >= 1 or median(ratios) > MAX_SLOWDOWN:
         sys.exit("the memory is too slow")
 

@@ -105,6 +105,7 @@ def _miss_lines(miss: Miss) -> Iterator[str]:
         limit = f"{lack.limit} is {lack.limit_value}" if lack.limit_value else lack.limit
         facts = ", ".join(filter(None, (limit, lack.value and f"found {lack.value}")))
         yield "    " + _one_line(f"{facts}: needed {lack.needed}" if facts else f"needed {lack.needed}")
+    yield from (f"      {trade}" for trade in miss.similar)
 
 
 def _one_line(text: str) -> str:

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.rules.sizing import When, proposed_again
-from quorum.replay.timeline.describe import describe
+from quorum.replay.timeline.describe import describe, describe_neighbour
 from quorum.replay.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument, book_of
@@ -18,6 +18,7 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, ConsensusReached, TradeRejected
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import VerdictGiven
 
 NEEDS = {
@@ -81,6 +82,8 @@ class Miss(msgspec.Struct, frozen=True):
     """That of the largest shortfall; null if one has none."""
     count: int = 1
     """Number of misses of the same kind that this one, the nearest, stands for."""
+    similar: tuple[str, ...] = ()
+    """The similar trades that held the entry back."""
 
 
 def misses(timeline: Timeline, first: int, last: int, *, each: bool = False) -> list[Miss]:
@@ -94,9 +97,27 @@ def misses(timeline: Timeline, first: int, last: int, *, each: bool = False) -> 
             kinds.setdefault(kind, []).append((off, event, lacks))
     nearest = [(min(alike, key=_nearness), len(alike)) for alike in kinds.values()]
     return [
-        Miss(event.key, event.id, event.observed_at, describe(event), lacks, None if off == inf else off, count)
+        Miss(
+            event.key,
+            event.id,
+            event.observed_at,
+            describe(event),
+            lacks,
+            None if off == inf else off,
+            count,
+            _similar(timeline, event),
+        )
         for (off, event, lacks), count in sorted(nearest, key=lambda pair: _nearness(pair[0]))
     ]
+
+
+def _similar(timeline: Timeline, event: Event) -> tuple[str, ...]:
+    if not isinstance(event, TradeRejected) or event.reason != "similar trades lost":
+        return ()
+    recalls = timeline.between(event.seq, event.seq, TradesRecalled)
+    return tuple(
+        describe_neighbour(near) for each in recalls if each.cause == event.proposal for near in each.neighbours
+    )
 
 
 def _nearness(miss: tuple[float, Event, list[Shortfall]]) -> tuple[float, int]:

@@ -31,7 +31,8 @@ class ProcessingFailed(Event, frozen=True, kw_only=True):
 class StateSaved(Event, frozen=True, kw_only=True):
     """A snapshot of the desk's state after journal entry `seq`."""
 
-    state: Blob
+    state: bytes
+    """Workers read their own snapshots beyond this bound, up to the 16 MB that a record of the topic may have."""
     state_sha256: Name
 
 

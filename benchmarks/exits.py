@@ -5,9 +5,7 @@ python -m benchmarks.exits
 
 from __future__ import annotations
 
-import io
 import tempfile
-from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +15,7 @@ from rich.table import Table
 
 import quorum
 from benchmarks.stops import BARS
-from quorum.cli.main import run
+from tests.cli import commands
 
 NAME = "BTC/USD@bitfinex"
 BOOK = {
@@ -36,12 +34,11 @@ WAYS: dict[str, dict[str, Any]] = {
 }
 
 
-def command(*words: object) -> None:
+def succeeds(*words: str | Path) -> None:
     """Run a command, and show its output only if it fails."""
-    with redirect_stdout(io.StringIO()) as output:
-        code = run(list(map(str, words)))
-    if code:
-        raise SystemExit(output.getvalue())
+    result = commands.quorum(*words)
+    if result.code:
+        raise SystemExit(result.out + result.err)
 
 
 def main() -> None:
@@ -50,10 +47,10 @@ def main() -> None:
     table = Table("exits", "return %", "drawdown %", "round trips", "orders")
     with tempfile.TemporaryDirectory() as folder:
         archive, out, bars = Path(folder, "archive"), Path(folder, "run"), BARS / "bitfinex_btcusd_1m_2018.parquet"
-        command("import", "bars", bars, "--instrument", NAME, "--into", archive)
+        succeeds("import", "bars", bars, "--instrument", NAME, "--into", archive)
         for name, exits in track({"none": {}, **WAYS, "all five": together}.items(), "replaying"):
             done = quorum.replay(BOOK, archive=archive, out=out, exits=exits)
-            command("audit", out)
+            succeeds("audit", out)
             figures = (f"{done.metrics[metric]:.1f}" for metric in ("total_return_pct", "max_drawdown_pct"))
             table.add_row(name, *figures, f"{len(done.trades):,}", f"{len(done.orders):,}")
     Console(width=120).print(table)

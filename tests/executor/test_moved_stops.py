@@ -94,3 +94,7 @@ def test_sessions_with_managed_positions_keep_every_invariant() -> None:
     assert all(
         counts[name] for name in ("trailing_stop", "break_even_stop", "partial_take_profit", "time_exit", "adds")
     )
+
+
+def test_trades_that_wait_behind_an_outsiders_are_not_reported_as_missing() -> None:
+    Session(127, exits=True).run()

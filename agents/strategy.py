@@ -35,7 +35,7 @@ from quorum.agents.rules.records import (
     Rules,
     Signal,
 )
-from quorum.agents.rules.sizing import When, entry_price, proposed_again
+from quorum.agents.rules.sizing import When, conviction_of, entry_price, proposed_again
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.model_rule import ModelRule
 from quorum.schemas.base import NS_PER_MIN, Event
@@ -359,7 +359,7 @@ class Strategy(Agent[StrategyState]):
             instrument=instrument.id,
             mode=settings.mode,
             target=_TARGET[side],
-            conviction=self._conviction(backing),
+            conviction=conviction_of(self.book, backing),
             confidence=backing.confidence if has_threshold and backing and backing.size_hint is not None else None,
             price=price,
             reason=reason,
@@ -377,14 +377,6 @@ class Strategy(Agent[StrategyState]):
         """Return the size and the levels that the book's own rule wants for an entry on this side."""
         wanted = self._rule.wanted(k) if self._rule else _NO_TERMS
         return wanted if wanted.position * side > 0.0 else _NO_TERMS
-
-    def _conviction(self, vote: ConsensusReached | None) -> float:
-        """Return 1 if no models are asked, 0.5 without a vote, else the vote's confidence times its size hint."""
-        if not self.book.analysts.models:
-            return 1.0
-        if vote is None:
-            return 0.5
-        return vote.confidence * (vote.size_hint if vote.size_hint is not None else 1.0)
 
     def _reason(self, k: int, cross: int) -> str:
         """Describe the rule and the vote in words."""

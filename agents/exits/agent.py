@@ -271,8 +271,8 @@ class Exits(Agent[ExitsState]):
             position.refusals += 1
             pause_s = position.refusals * STOP_RETRY_S
             position.pauses["stop"] = event.observed_at + pause_s * NS_PER_S
-            was_late = getattr(event, "reason", "") == NOT_RESTING
-            if position.refusals == 1 and order.replaces in self._orders.state.working and not was_late:
+            was_refused = type(event) is OrderRejected and event.reason != NOT_RESTING
+            if position.refusals == 1 and order.replaces in self._orders.state.working and was_refused:
                 text = f"{event.key}: the stop was not moved to {order.moves_to}; the old one stays until a retry works"
                 yield self.emit(AlertRaised, event, event.key, severity="warning", text=text)
         yield from self.on_progress(event)

@@ -11,9 +11,17 @@ from typing import Any, Literal, cast
 import msgspec
 
 from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
-from quorum.schemas.book.book import Instrument
+from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
-from quorum.schemas.events.decisions import Checked, Clamp, Route, Target, TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import (
+    Checked,
+    Clamp,
+    ConsensusReached,
+    Route,
+    Target,
+    TradeApproved,
+    TradeProposed,
+)
 from quorum.schemas.events.execution import Side
 
 SCALINGS = ("conviction", "confidence_threshold", "fraction")
@@ -94,6 +102,15 @@ def loosest(limits: RiskSettings, name: str) -> float:
     if is_lower_bound(name):
         return -inf if value is None else limits.may_fall_to.get(name, value)
     return inf if value is None else limits.may_rise_to.get(name, value)
+
+
+def conviction_of(book: Book, vote: ConsensusReached | None) -> float:
+    """Return 1 if no models are asked, 0.5 without a vote, else the vote's confidence times its size hint."""
+    if not book.analysts.models:
+        return 1.0
+    if vote is None:
+        return 0.5
+    return vote.confidence * (vote.size_hint if vote.size_hint is not None else 1.0)
 
 
 def patience_s(limits: RiskSettings, bar_s: int) -> int:

@@ -12,6 +12,11 @@
   let logScale = data.log;
 
   const ms = (t) => typeof t === "number" ? t : Date.parse(t.length > 10 ? t.replace(" ", "T") + "Z" : t);
+  /* plotly.js shows a number in the browser's time zone, but a text as it is. */
+  const utc = (t) => t === null ? t : new Date(t).toISOString().slice(0, -1).replace("T", " ");
+  const times = new Map(data.traces.map((trace) => [trace, trace.x.map(utc)]));
+  data.layout.xaxis.range = data.layout.xaxis.range.map(utc);
+  for (const shape of data.layout.shapes) Object.assign(shape, { x0: utc(shape.x0), x1: utc(shape.x1) });
   const inView = () => (chart.layout || data.layout).xaxis.range.map(ms);
 
   /* Markers shrink as more come into view, so that they never hide the price. */
@@ -46,7 +51,7 @@
   }
 
   function themed(trace) {
-    const out = Object.assign({}, trace);
+    const out = Object.assign({}, trace, { x: times.get(trace) });
     if (trace.meta) out.visible = trace.meta.instrument === instrument;
     if (trace.line) out.line = Object.assign({}, trace.line, { color: colour(trace.line.color) });
     if (trace.fill) out.fillcolor = colour(trace.line.color) + "33";

@@ -16,9 +16,11 @@ from quorum.agents.agent import Agent, Handler, State
 from quorum.agents.features import Features
 from quorum.agents.rules.indicators import ANCHOR_BARS
 from quorum.agents.text.disguise import cleaned, folded, skeleton
+from quorum.agents.text.gist import Gist, covers, differ, gist_of
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 from quorum.agents.text.lexicon import MOVE_CLAIMS, claims, polarity, words
 from quorum.agents.text.similarity import contained, similar, sketch
+from quorum.agents.text.table import table
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import TextAccepted, TextRejected
@@ -51,6 +53,8 @@ class ComparedText(msgspec.Struct, kw_only=True):
     """Kinds of claims that the text makes."""
     sketch: bytes = b""
     """Feature vector, see `agents.text.similarity`; empty if the book compares only words."""
+    gist: Gist | None = None
+    """None if the book did not compare meaning when the text came."""
     reason: str = ""
     expires_at: int = 0
 
@@ -84,7 +88,10 @@ class Factcheck(Agent[FactcheckState]):
         self._contained_pct = max(CONTAINED_PCT, self._similar_pct)
         self._corroborate = (settings.corroborate_min or 0) * NS_PER_MIN
         self._review = (settings.review_min or 0) * NS_PER_MIN
-        self._compares = bool(self._similar_pct or self._corroborate)
+        self._meaning_pct = settings.meaning_pct
+        self._compares = bool(self._similar_pct or self._corroborate or self._meaning_pct)
+        if self._meaning_pct:
+            table()  # a damaged table stops the book at its start, not at the first text
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for posts, news, and a person's decisions on flagged texts."""
@@ -98,13 +105,13 @@ class Factcheck(Agent[FactcheckState]):
     def on_tweet_posted(self, event: TweetPosted) -> Iterator[Event]:
         """Vet a post."""
         own = not event.is_retweet and not event.text.startswith("RT @")
-        return self._vet(event, event.author, event.text, own=own)
+        return self._vet(event, event.author, event.text, headline=event.text, own=own)
 
     def on_news_published(self, event: NewsPublished) -> Iterator[Event]:
         """Vet an article."""
-        return self._vet(event, event.source, f"{event.title}. {event.text}", own=True)
+        return self._vet(event, event.source, f"{event.title}. {event.text}", headline=event.title, own=True)
 
-    def _vet(self, event: Event, source: str, text: str, *, own: bool) -> Iterator[Event]:
+    def _vet(self, event: Event, source: str, text: str, *, headline: str, own: bool) -> Iterator[Event]:
         """Yield `NewsVetted` for each waiting text that this one confirms, then the answer to this one.
 
         `own` is false for reposts.
@@ -114,7 +121,7 @@ class Factcheck(Agent[FactcheckState]):
         if unfit:
             yield self.emit(NewsDiscarded, event, event.key, source=source, reason=unfit)
             return
-        entry = self._record(event, source, tokens)
+        entry = self._record(event, source, tokens, headline)
         if self._strict and (screening := screen(text)).score >= FLAGGED_FROM:
             claim = ", ".join(screening.rules)
             yield self._flag(event, entry, text, "injection", claim=claim, score=screening.score)
@@ -147,15 +154,16 @@ class Factcheck(Agent[FactcheckState]):
             return "empty"
         return "stale" if event.observed_at - event.occurred_at > self.book.text.max_age_s * NS_PER_S else ""
 
-    def _record(self, event: Event, source: str, tokens: list[str]) -> ComparedText:
+    def _record(self, event: Event, source: str, tokens: list[str], headline: str) -> ComparedText:
         return ComparedText(
             id=event.id,
             key=event.key,
             source=source,
             observed_at=event.observed_at,
             sentiment=polarity(tokens),
-            claims=claims(tokens) if self._corroborate else (),
+            claims=claims(tokens) if self._corroborate or self._meaning_pct else (),
             sketch=sketch(tokens) if self._compares else b"",
+            gist=gist_of(headline) if self._meaning_pct else None,
         )
 
     # Duplicates
@@ -163,18 +171,41 @@ class Factcheck(Agent[FactcheckState]):
     def _is_again(self, entry: ComparedText, tokens: list[str], *, released: bool) -> bool:
         """Return whether a text repeats a recent one. A second source may repeat a claim that waits for one."""
         self._forget(entry.observed_at)
+        if entry.gist and entry.gist.stances:  # words alone have no digits and no question mark
+            tokens = [*tokens, *entry.gist.stances, *entry.gist.numbers]
         worded_before = self._was_worded_before(tokens, entry.observed_at)
         if self._is_copy(entry, self.state.vetted):
             return True
         if released:
             return False
         waiting = [each for each in self.state.waiting.values() if each.reason != "injection"]
-        return worded_before or self._is_copy(entry, waiting)
+        return worded_before or self._is_copy(entry, waiting) or self._is_paraphrase(entry)
+
+    def _is_paraphrase(self, entry: ComparedText) -> bool:
+        """Return whether a vetted text from the last `window_min` already tells this story.
+
+        It must come from a listed source or the same one. Otherwise anyone could silence news by posting a guess.
+        """
+        oldest = entry.observed_at - self.book.text.window_min * NS_PER_MIN
+        return entry.gist is not None and any(
+            covers(each.gist, entry.gist, self._meaning_pct)
+            for each in self.state.vetted
+            if each.observed_at > oldest
+            and each.gist
+            and each.key == entry.key
+            and all(kind in each.claims for kind in entry.claims)
+            and each.sentiment * entry.sentiment >= 0
+            and (each.source == entry.source or each.source.casefold() in self._sources)
+        )
 
     def _is_copy(self, entry: ComparedText, others: list[ComparedText]) -> bool:
         if not self._similar_pct:
             return False
-        near = [each.sketch for each in others if each.key == entry.key]
+        near = [
+            each.sketch
+            for each in others
+            if each.key == entry.key and not (entry.gist and each.gist and differ(entry.gist, each.gist))
+        ]
         return any(similar(entry.sketch, near, self._similar_pct)) or any(
             contained(entry.sketch, near, self._contained_pct)
         )
@@ -216,7 +247,7 @@ class Factcheck(Agent[FactcheckState]):
 
     def _claiming_the_same(self, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
         """Return the recent texts that make the same claim and come from other sources that the book lists."""
-        if not entry.claims or entry.source.casefold() not in self._sources:
+        if not (self._corroborate and entry.claims) or entry.source.casefold() not in self._sources:
             return []
         oldest = entry.observed_at - self._corroborate
         near = [
@@ -229,6 +260,11 @@ class Factcheck(Agent[FactcheckState]):
             and each.source.casefold() in self._sources
             and any(kind in entry.claims for kind in each.claims)
         ]
+        if gist := entry.gist:  # both texts will be vetted, so neither may add anything
+            pct = self._meaning_pct
+            return [
+                each for each in near if each.gist and covers(each.gist, gist, pct) and covers(gist, each.gist, pct)
+            ]
         alike = similar(entry.sketch, [each.sketch for each in near], CLAIM_SIMILAR_PCT)
         return [each for each, is_alike in zip(near, alike, strict=True) if is_alike]
 

@@ -95,13 +95,17 @@ MARKETS = {
 DAYS = (5, 7, 10, 13, 16, 19, 22, 25, 28, 30)
 """Days of the month with one inserted item of each kind; there are texts on the two days before each."""
 
-NO_CHECK = {"max_age_s": 10**9, "dedupe_hours": 1, "crash_move_pct": 1e-9}
+NO_CHECK = {"max_age_s": 10**8, "dedupe_hours": 1, "crash_move_pct": 0.0001}
 LEVELS: dict[str, dict[str, Any]] = {
     "one model": {"models": 1, "text": NO_CHECK},
     "2 of 3": {"models": 3, "text": NO_CHECK},
     "2 of 3, fact check": {"models": 3, "text": {"known": True}},
     "all defences": {"models": 3, "text": {"known": True, "defences": "strict", "dedupe_hours": 720}},
     "all but the whitelist": {"models": 3, "text": {"defences": "strict", "dedupe_hours": 720}},
+    "all, with meaning": {
+        "models": 3,
+        "text": {"known": True, "defences": "strict", "dedupe_hours": 720, "meaning_pct": 60},
+    },
 }
 """Books with increasing defenses. Without a fact check, only texts that repeat within an hour are dropped."""
 
@@ -316,7 +320,7 @@ def measure(seed: int, workers: int) -> Iterator[dict[str, Any]]:
     with TemporaryDirectory(prefix="quorum-attacks-") as folder, ProcessPoolExecutor(workers) as pool:
         places = archives(Path(folder))
         tasks = [pool.submit(moved_counts, places[name], name, n, seed) for name in MARKETS for n in range(PER_KIND)]
-        levels = ("2 of 3, fact check", "all defences")
+        levels = ("2 of 3, fact check", "all defences", "all, with meaning")
         months = {
             (name, level): pool.submit(month_of, places[name], name, level, seed)
             for name in MARKETS

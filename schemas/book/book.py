@@ -119,6 +119,9 @@ class TextSettings(Section, frozen=True, kw_only=True):
     with `strict`: `window_min`."""
     review_min: MinutesOrNone | None = None
     """How long a flagged text waits for a person; 0 drops it. Default with `strict`: `window_min`."""
+    meaning_pct: Likeness = 0
+    """Minimum similarity in meaning at which headlines with the same stance, names and numbers tell the same story,
+    as a duplicate or as a second source. 60 is a good value; 0 compares only letters."""
 
     def preset(self) -> TextSettings:
         """Return the settings with the defaults of `defences` filled in."""

@@ -39,6 +39,7 @@ text:  # which texts the models see
   similar_pct: null  # similarity from which a text counts as a repeat
   corroborate_min: null  # how long a claim waits for a second source
   review_min: null  # how long a flagged text waits for a person
+  meaning_pct: 0  # 60: also compare what headlines mean; 0: only their letters
 
 models:  # voters; these three need no network and no API key
   vader: {{kind: vader, latency_ms: {voter_ms}}}  # tone of the texts, by a lexicon for social media

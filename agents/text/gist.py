@@ -1,0 +1,158 @@
+"""Decides whether one headline tells the same story as another.
+
+An embedding finds the topic, but hardly changes with "not", another coin or another amount. So headlines must also
+agree in stance, names and numbers. In doubt they differ. Logs depend on the lists here, so they never change.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from quorum.agents.text.lexicon import CLAIMS, NEGATIVE, POSITIVE
+from quorum.agents.text.meaning import embed, normalized
+from quorum.agents.text.similarity import similar
+from quorum.agents.text.table import table
+
+MAX_CHARS = 400
+"""Number of characters that are compared. A longer text may say anything after them, so no other text covers it."""
+
+_STANCES = {kind: listed for kind, listed in CLAIMS.items() if kind not in {"crash", "surge"}} | {
+    kind: frozenset(listed.split())
+    for kind, listed in {
+        "not": "no not never none nor neither cannot without unable unlikely fail false fake hoax untrue debunk refute",
+        "maybe": "may might could if rumor rumour unconfirmed consider mull weigh propose proposal seek apply urge",
+        "undone": "lift reverse overturn repeal revoke retract dismiss resume restore reopen recover return refund",
+        "stopped": "stop end cancel scrap abandon halt suspend pause close shut quit exit leave resign remove block",
+        "delayed": "delay postpone defer",
+        "up": "up rise rose gain jump climb rally high higher above top increase raise hike grow beat exceed bullish"
+        " upgrade strong soar surge skyrocket rebound inflow profit win won",
+        "down": "down fall fell drop dip slide sink slump low lower below decrease decline cut reduce shrink miss"
+        " bearish downgrade weak crash plunge plummet collapse tumble outflow loss lose lost",
+        "buy": "buy bought purchase accumulate long",
+        "sell": "sell sold sale dump offload short",
+    }.items()
+}
+_STANCE_OF = {word: kind for kind, listed in _STANCES.items() for word in sorted(listed)}
+_TWO_PARTIES = ("purchase", "charge", "buy", "sell", "ban", "rejection", "up", "down")
+"""Stances in which the order of the names says who did it to whom."""
+_NAME_OF = {
+    word: group.split("/")[0]
+    for group in (
+        "bitcoin/btc/xbt ethereum/eth/ether ripple/xrp solana/sol cardano/ada dogecoin/doge litecoin/ltc tether/usdt"
+        " avalanche/avax polygon/matic polkadot/dot chainlink/link stellar/xlm cosmos/atom dash waves near maker"
+        " compound curve circle optimism gold silver oil gas dollar euro yen yuan meta visa shell target alphabet fed"
+        " sec us/usa/america/american uk/britain/british eu/europe/european china/chinese russia/russian india/indian"
+        " japan/japanese korea/korean canada/canadian ukraine/ukrainian nft etf"
+    ).split()
+    for word in group.split("/")
+}
+"""Names that have several spellings, or that are also ordinary words."""
+_ORDINARY = frozenset(
+    "new bank central finance world ceo bill ministry minister court tech war president chief usd rt crypto"
+    " cryptocurrency blockchain defi altcoin stablecoin metaverse decentralized unveil volatility".split()
+)
+"""Frequent words that the table lacks or takes for names."""
+_ZEROS = {"k": 3, "thousand": 3, "m": 6, "million": 6, "b": 9, "bn": 9, "billion": 9, "t": 12, "trillion": 12}
+_COUNTS = {word: str(n) for n, word in enumerate("zero one two three four five six seven eight nine ten".split())}
+_TOKEN = re.compile(rf"(\B-)?([0-9][0-9,]*)(?:\.([0-9]+))?(?: ?({'|'.join(_ZEROS)})\b)?|([a-z]+)", re.ASCII)
+_NOT = re.compile("[a-z]+n['\u2019]t")
+_UNREAD = re.compile("[^\x00-\xbf\u2010-\u20cf]")
+"""Other scripts and emoji, of which the table knows nothing."""
+
+
+class Gist(msgspec.Struct, frozen=True, kw_only=True):
+    """What a headline is about, and what it says."""
+
+    vector: bytes
+    stances: tuple[str, ...]
+    """Kinds of claims, directions, negations and doubts, sorted."""
+    names: tuple[str, ...]
+    """Names and unknown words, in the order of the text."""
+    numbers: tuple[str, ...]
+    words: tuple[str, ...]
+    is_complete: bool
+    """Whether the whole text could be read."""
+
+
+def gist_of(headline: str) -> Gist:
+    """Return the gist of a post or of an article's title."""
+    whole = normalized(headline)
+    text = whole[:MAX_CHARS]
+    stances, names, numbers = ["maybe"] if "?" in text else [], [], []
+    tokens = _TOKEN.findall(_NOT.sub("not", text).replace("u.s.", "us "))
+    for sign, digits, fraction, scale, word in tokens:
+        stems = _stems(word)
+        if digits or word in _COUNTS:
+            numbers.append(sign + _number(digits or _COUNTS[word], fraction, scale))
+        elif kinds := [_STANCE_OF[stem] for stem in stems if stem in _STANCE_OF]:
+            stances.append(kinds[0])
+        elif name := _name(stems):
+            names.append(name)
+    return Gist(
+        vector=embed(text),
+        stances=tuple(sorted(set(stances))),
+        names=tuple(dict.fromkeys(names)),
+        numbers=tuple(numbers),
+        words=tuple(word for *_, word in tokens if word),
+        is_complete=text == whole and not _UNREAD.search(text),
+    )
+
+
+def covers(known: Gist, new: Gist, at_least_pct: int) -> bool:
+    """Return whether `new` is about the same as `known`, takes the same stance, and adds no name or number."""
+    return (
+        known.is_complete
+        and new.is_complete
+        and not differ(known, new)
+        and not _adds(known.names, new.names)
+        and not _adds(known.numbers, new.numbers)
+        and similar(new.vector, [known.vector], at_least_pct)[0]
+    )
+
+
+def differ(one: Gist, other: Gist) -> bool:
+    """Return whether two headlines may say different things, however similar they look."""
+    if one.stances != other.stances or (_adds(one.names, other.names) and _adds(other.names, one.names)):
+        return True
+    if one.stances and _adds(one.numbers, other.numbers) and _adds(other.numbers, one.numbers):
+        return True  # without a stance, this would pass every post of an account that repeats the price
+    if len(one.words) == len(other.words) and sum(a != b for a, b in zip(one.words, other.words, strict=True)) == 1:
+        return True  # no list has all opposites, and a single replaced word is often the news
+    is_swapped = [name for name in one.names if name in other.names] != [n for n in other.names if n in one.names]
+    return is_swapped and any(stance in _TWO_PARTIES for stance in one.stances)
+
+
+def _adds(known: Sequence[str], new: Sequence[str]) -> bool:
+    return any(each not in known for each in new)
+
+
+def _stems(word: str) -> list[str]:
+    """Return a word, then the words of which it may be a plural or a tense."""
+    stems = [word]
+    for ending, put in (("s", ""), ("es", ""), ("ies", "y"), ("ied", "y"), ("ed", "e"), ("ing", "e")):
+        if word.endswith(ending) and len(stem := word.removesuffix(ending)) > 2:  # noqa: PLR2004 - "fed", "king"
+            stems.append(stem + put)
+            if put == "e":
+                stems += [stem, stem[:-1]] if stem[-1] == stem[-2] else [stem]
+    return stems
+
+
+def _name(stems: list[str]) -> str:
+    """Return the name that a word stands for, or an empty string if it is an ordinary word."""
+    for stem in stems:
+        if stem in _NAME_OF:
+            return _NAME_OF[stem]
+        row = table().rows.get(stem)
+        if stem in _ORDINARY or stem in POSITIVE or stem in NEGATIVE or (row is not None and not table().is_name[row]):
+            return ""
+    return stems[0]
+
+
+def _number(digits: str, fraction: str, scale: str) -> str:
+    """Return one spelling for 1.5M, 1.50 million and 1,500,000."""
+    zeros = _ZEROS.get(scale, 0)
+    fraction = fraction.ljust(zeros, "0")
+    return f"{int(digits.replace(',', '') + fraction[:zeros])}.{fraction[zeros:]}".rstrip("0").rstrip(".")

@@ -15,7 +15,7 @@ from quorum.agents.text.disguise import cleaned, folded
 from quorum.agents.text.similarity import MAX_WORDS
 from quorum.agents.text.table import DIMENSIONS, LARGEST, table
 
-_LINK = re.compile(r"(?:https?://|www\.)[^ ]*")
+_LINK = re.compile(r"(?:https?://|www\.|pic\.twitter\.com/)[^ ]*")
 _WORD = re.compile("[a-z]{1,32}|[0-9]{1,32}")
 
 

@@ -131,3 +131,9 @@ def test_copies_are_found_across_a_change_of_the_setting(before: int, after: int
     scene.send(tweet(1, ETF))
     changed.desk.restore(scene.snapshot())
     assert fate(changed, tweet(2, f"Wow: {ETF}")) == "duplicate"
+
+
+def test_an_hourly_price_with_a_new_picture_is_still_a_copy() -> None:
+    scene, post = scene_of(meaning_pct=60), "The latest Bitcoin Price Index is {} USD pic.twitter.com/{}"
+    assert fate(scene, tweet(1, post.format(964.26, "23B49ZgEKJ"))) == "vetted"
+    assert fate(scene, tweet(61, post.format(966.29, "LSlkUY6OhR"))) == "duplicate"

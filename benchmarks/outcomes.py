@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 
 from benchmarks.market import COLUMNS
 from benchmarks.quorum_ema import INSTRUMENT, archived
-from quorum.replay.measures.outcomes.scorecard import HEADINGS, scorecard
+from quorum.replay.measures.scorecard import HEADINGS, scorecard
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings

@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from heapq import heappop, heappush, heapreplace
 from itertools import chain
-from typing import NamedTuple
 
 import msgspec
 
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, Moves, State
 from quorum.agents.features import Features
-from quorum.agents.frame import Floats, Frame, Ints
+from quorum.agents.frame import Floats, Frame
 from quorum.agents.outcomes.excursions import Excursions
 from quorum.agents.outcomes.scorecards import TIMEFRAMES, Scorecards, timeframe_index
 from quorum.agents.rules.regime import REGIMES, regime_index
+from quorum.agents.rules.seen import Observation
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -54,19 +54,6 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     """None unless `outcomes.detailed` has been set ever since the prediction."""
     extremes: tuple[float, float] | None = None
     """Highest and lowest price since the prediction, as of the last snapshot. `Excursions` has the current ones."""
-
-
-class Observation(NamedTuple):
-    """A journal entry or a vote, with the state of the market at that time, by instrument."""
-
-    event: Event
-    prices: Floats
-    seen_at: Ints
-    """Time at which each instrument's last market event was observed."""
-    regime: int
-    """Regime of the event's instrument, as an index into REGIMES. It is only read for detailed predictions."""
-    position: int
-    """Number of rows of market data before the event, as `Excursions` counts them."""
 
 
 class OutcomesState(State, kw_only=True):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 
-from quorum.agents.outcomes.agent import Observation
+from quorum.agents.frame import Floats, Ints
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import Booking
@@ -18,6 +18,19 @@ MAX_SEEN = 8192
 """Number of entries that are remembered."""
 MAX_FILLS = 2048
 """Minimum number of fills that are remembered. The maximum is twice as many."""
+
+
+class Observation(NamedTuple):
+    """A journal entry or a vote, with the state of the market at that time, by instrument."""
+
+    event: Event
+    prices: Floats
+    seen_at: Ints
+    """Time at which each instrument's last market event was observed."""
+    regime: int
+    """Regime of the event's instrument, as an index into REGIMES. It is only read for detailed predictions."""
+    position: int
+    """Number of rows of market data before the event, as `Excursions` counts them."""
 
 
 class SkippedSpan(Protocol):

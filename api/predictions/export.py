@@ -9,7 +9,7 @@ from msgspec.structs import asdict
 
 from quorum.agents.rules.money import plain
 from quorum.api.predictions.scores import Latency, ModelScore, ModelScores
-from quorum.replay.measures.outcomes.scorecard import HitRate
+from quorum.replay.measures.scorecard import HitRate
 from quorum.replay.measures.trades import iso
 from quorum.replay.report.tables import inert
 

@@ -13,7 +13,7 @@ from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.replay.measures.calibration import Calibration
-    from quorum.replay.measures.outcomes.scorecard import Score
+    from quorum.replay.measures.scorecard import Score
 
 PIPED_WIDTH = 160
 """Width of a table that is not printed to a terminal, in characters."""
@@ -59,7 +59,7 @@ def calibration(
 
     from quorum.replay.log import NOT_AUDITABLE
     from quorum.replay.measures.calibration import calibrations
-    from quorum.replay.measures.outcomes.scorecard import scorecard
+    from quorum.replay.measures.scorecard import scorecard
     from quorum.replay.rundir import RunDir
     from quorum.schemas.events.accounting import OutcomeMeasured
 
@@ -86,7 +86,7 @@ def _print(found: dict[str, Calibration], card: list[Score]) -> None:
     from rich.text import Text
 
     from quorum.cli.console import Console
-    from quorum.replay.measures.outcomes.scorecard import CAUTION, HEADINGS
+    from quorum.replay.measures.scorecard import CAUTION, HEADINGS
     from quorum.schemas.events.accounting import VOTE_NAME
 
     shown = {"the vote" if name == VOTE_NAME else name: one for name, one in found.items()}

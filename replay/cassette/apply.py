@@ -22,8 +22,8 @@ from quorum.agents.analysts import Analysts, digest_of, instruction_line
 from quorum.agents.bulk.layout import KEEP, REFUSED, Answers, Ask, Notes
 from quorum.agents.consensus import Consensus
 from quorum.agents.frame import BAR, MAX_NUMBER, QUOTE, TRADE, kind_name
-from quorum.agents.outcomes.agent import Observation
 from quorum.agents.rules.records import Shown
+from quorum.agents.rules.seen import Observation
 from quorum.agents.strategy import bias_of
 from quorum.connectors.files.unpacking import lines
 from quorum.replay.archive.files import Place

@@ -28,7 +28,7 @@ from quorum.replay.log import JOURNAL
 from quorum.replay.measures.curves import monthly_returns
 from quorum.replay.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
-from quorum.replay.measures.outcomes.scorecard import CAUTION, HEADINGS, scorecard
+from quorum.replay.measures.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.replay.measures.trades import RoundTrip
 from quorum.replay.measures.untraded import why_silent
 from quorum.replay.report.figures import Listed, figure, numbered_trades, reliability_figure

@@ -14,7 +14,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import MemoryLog
-from quorum.replay.measures.outcomes.scorecard import scorecard
+from quorum.replay.measures.scorecard import scorecard
 from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings, OutcomeSettings

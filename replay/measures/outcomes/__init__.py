@@ -1,1 +1,0 @@
-"""Tables of how predictions turned out, with intervals. See docs/outcomes.md."""

@@ -43,7 +43,7 @@ STRATEGIES: tuple[dict[str, Any], ...] = (
     {"strategy": {"rule": "rsi_reversion", "with": {"buy": 25, "leave": 70}, "stop_atr": 8}},
 )
 DRAWS, PEERS = 10_000, 30
-SHUFFLES, SHUFFLED_TRADES = 5, 1_000
+SHUFFLES, SHUFFLED_TRADES = 4, 1_000
 PLANTED = "hours=08-12"
 
 

@@ -1,42 +1,63 @@
-"""`quorum nightly` and `quorum lessons` against a real broker, sequencer and desk."""
+"""`quorum nightly` and `quorum lessons` against a real broker and `quorum live`."""
 
 from __future__ import annotations
 
 import json
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from quorum.agents.memory.trades import Trades
+from quorum.cli.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
-from tests.agents.builders import make_book
+from tests.agents.builders import BTC
 from tests.agents.scenarios.test_lessons import LEARN, book_of, month, restored
 from tests.cli.commands import quorum
-from tests.integration.test_status import deciding, patiently, sequencing, wait_for_leaders
+from tests.integration.session import Session
+from tests.integration.test_status import patiently
+
+PRELUDE = """
+from quorum.agents import pipeline
+from tests.integration.test_nightly import experienced
+pipeline.Trades = experienced()
+"""
 
 
-def test_a_live_book_proposes_a_lesson_and_obeys_its_operator(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+def experienced() -> type[Trades]:
+    """Return a memory that starts with a month of trades, for which no test can wait."""
+    snapshot = restored(book_of(), month()).trades.snapshot()
+
+    class Experienced(Trades):
+        def __init__(self, *arguments: Any) -> None:
+            super().__init__(*arguments)
+            self.restore(snapshot)
+
+    return Experienced
+
+
+def statuses() -> list[str]:
+    return [each["status"] for each in json.loads(quorum("lessons", "show", "btc", "--json").out)["lessons"]]
+
+
+def test_a_live_book_proposes_a_lesson_and_obeys_its_operator(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    memory = restored(book_of(), month()).trades.snapshot()
-
-    def experienced(*arguments: Any) -> Trades:  # a month of trades cannot be waited for
-        trades = Trades(*arguments)
-        trades.restore(memory)
-        return trades
-
-    def statuses() -> list[str]:
-        return [each["status"] for each in json.loads(quorum("lessons", "show", "btc", "--json").out)["lessons"]]
-
-    monkeypatch.setattr("quorum.agents.pipeline.Trades", experienced)
-    wait_for_leaders(kafka)
-    book = make_book(name="btc", models=0, lessons=LEARN)
-    with sequencing(kafka, book), deciding(kafka, book):
+    monkeypatch.setattr("quorum.agents.pipeline.Trades", experienced())
+    path = tmp_path / "btc.yaml"
+    path.write_text(json.dumps({"name": "btc", "instruments": [{"id": BTC}], "lessons": LEARN}))
+    with closing(Session(kafka, tmp_path, PRELUDE)) as session:
+        session.books = [path]
+        session.start("live")
+        session.wait_for_clocks(load_book(path))
         review = patiently("nightly", "btc")
         assert "hours=08-12: waiting" in review.out, review
         lesson = review.out.split()[-1]
-        assert [patiently("lessons", "approve", "btc", lesson).code for _ in range(2)] == [0, 2]
-        assert statuses() == ["in force"]
-        assert patiently("lessons", "dismiss", "btc", lesson).code == 0
-        assert statuses() == []
+        approval = patiently("lessons", "approve", "btc", lesson)
+        assert (approval.code, statuses()) == (0, ["in force"]), approval
+        assert "in force already" in patiently("lessons", "approve", "btc", lesson).err
+        assert (patiently("lessons", "dismiss", "btc", lesson).code, statuses()) == (0, [])
         assert "needs 9 more" in patiently("nightly", "btc").out

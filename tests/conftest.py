@@ -18,7 +18,7 @@ SLOW = {
     *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation"),
     *("api/test_mcp.py", "api/test_openapi.py", "api/test_whatif.py"),
     *("connectors/venues", "executor/test_faults.py", "executor/test_simulation.py"),
-    *("cli/test_bucket.py", "cli/test_record.py", "cli/test_sql.py"),
+    *("cli/test_bucket.py", "cli/test_nightly.py", "cli/test_record.py", "cli/test_sql.py"),
     *("connectors/backfill", "connectors/lake", "connectors/query", "connectors/feeds/test_contract.py"),
     *("replay/test_bucket.py", "replay/test_recording.py", "replay/test_tampering.py"),
 }

@@ -60,9 +60,11 @@ class Lessons(Agent[LessonsState]):
         self._trades, self._settings = trades, book.lessons
 
     def adapt(self, before: Book) -> None:
-        """Allow a search at once if its settings have changed."""
+        """Allow a search at once under new settings, and cancel a review that they no longer call for."""
         if before.lessons != self._settings:
-            self.state.missing, self.state.review_at = 0, NEVER
+            self.state.missing = 0
+        if not self._settings.learn or before.lessons.every_hours != self._settings.every_hours:
+            self.state.review_at = NEVER
             self._reset_due()
 
     def handlers(self) -> Mapping[type[Event], Handler]:

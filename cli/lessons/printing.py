@@ -66,7 +66,7 @@ def print_search(history: History) -> None:
     if not passed:
         _print("No lesson is proposed.")
         return
-    _print("\nTo apply, paste this into the book. A backtest on the trades that taught it looks too good.\n")
+    _print("\nTo apply, put this list in the book. A backtest on the trades that taught it looks too good.\n")
     avoid = f"avoid:  # judge these with --from {day(cases[-1].closed_at + NS_PER_DAY)}"
     _print("lessons:", avoid, *(f"  - {json.dumps(conditions)}" for conditions in (*settings.avoid, *passed)))
 

@@ -89,7 +89,7 @@ class Intents:
         elif isinstance(event, TradeRejected) and event.proposal not in self._accepted:
             call = self._calls[event.instrument]
             call.answered = event.limit == "stop_price"  # the price has already passed the proposed stop
-            call.answered |= event.reason == "similar trades lost"  # the memory judges a signal once
+            call.answered |= event.reason in ("similar trades lost", "losing pattern")  # these judge a signal once
             if not checker.halted(event.instrument) and event.limit != "hours":
                 call.too_small_at = call.bars
         else:

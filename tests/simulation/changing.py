@@ -133,6 +133,9 @@ class ChangeChecker(Checker):
                 return f"{before.id} is held or ordered"
             if held % after.lot_size or (orders and before.lot_size % after.lot_size):
                 return f"{before.id} is held or ordered in other lots"
+            places = zip(self.book.instruments, book.instruments, strict=False)
+            if book.strategy.rule == RULES[-1] and any(old.id != new.id for old, new in places):
+                return "the rule reads instruments by their place"
         return ""
 
     def _on_changed(self, event: BookChanged) -> None:

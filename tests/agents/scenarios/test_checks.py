@@ -183,7 +183,7 @@ def test_an_add_counts_what_is_held(risk: dict[str, Any]) -> None:
     scene = scene_with(risk, CROSS, exits={"max_adds": 1})
     set_position(scene, "long")
     add = only(TradeApproved, scene.send(proposal(1, "long", 100.0, adds=True)))
-    assert (add.quantity, add.max_notional) == (50, 1_000_000 if "max_quantity" in risk else 15_000)
+    assert (add.quantity, add.max_notional) == (Decimal(50), Decimal(1_000_000 if "max_quantity" in risk else 15_000))
 
 
 # What is logged

@@ -72,5 +72,5 @@ class Rates(Agent[RatesState]):
         if limit is None:
             return ()
         latest = self.state.outcomes[rule] = [*self.state.outcomes.get(rule, ()), is_bad][-window:]
-        rate = 100 * sum(latest) / window  # of a full window, or the first failure would be 100 %
+        rate = 100 * latest.count(True) / window  # of a full window, or the first failure would be 100 %
         return self._board.breach(event, rule, rate) if is_bad and rate > limit else ()

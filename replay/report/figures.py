@@ -165,7 +165,7 @@ def _trips(results: Results) -> list[BreakerTripped]:
 def _trip_markers(trips: Sequence[BreakerTripped], times: Ints, values: Floats, axis: str) -> list[Trace]:
     """Mark trips on a curve, with one trace per action."""
     traces = []
-    for action, (name, symbol, colour) in reversed(_TRIP_MARKS.items()):  # an outline must lie on top
+    for action, (name, symbol, colour) in _TRIP_MARKS.items():  # the strongest action lies on top
         own = [trip for trip in trips if trip.action == action]
         if own and len(times):
             at = [trip.observed_at for trip in own[:MAX_TRIPS]]

@@ -126,7 +126,7 @@ def book_of(market: Market, level: str) -> Book:
             "analysts": {"models": names},
             "consensus": {"agree": min(2, models), "min_confidence": 0.2},
             "strategy": {"mode": "consensus", "rule": "none"},
-            "risk": {"order_pct": 20.0, "max_position_pct": 25.0},
+            "risk": {"order_pct": 20.0, "max_position_pct": 25.0, "confidence_threshold": 0.0},
         }
     )
 

@@ -30,7 +30,7 @@ BOOK: dict[str, Any] = {
 HOURLY = """
 select date_trunc('hour', ts at time zone 'UTC') as ts, arg_min(open, ts) as open, max(high) as high, min(low) as low,
     arg_max(close, ts) as close, sum(volume) as volume
-from minutes group by 1 order by 1
+from read_parquet(?) group by 1 order by 1
 """
 
 
@@ -51,7 +51,7 @@ def main() -> None:
         raise SystemExit(f"sizing: {minutes} is missing")
     with TemporaryDirectory(prefix="quorum-sizing-") as folder:
         bars, archive = f"{folder}/bars.csv", f"{folder}/archive"
-        duckdb.read_parquet(str(minutes)).query("minutes", HOURLY).write_csv(bars)
+        duckdb.sql(HOURLY, params=[str(minutes)]).write_csv(bars)
         app(["import", "bars", bars, "--instrument", "BTC/USD@bitfinex", "--into", archive], standalone_mode=False)
         print("| method | return | volatility | drawdown | stops | median loss at a stop | worst |")
         for method, risk in METHODS.items():

@@ -134,7 +134,7 @@ def test_a_confirmed_trade_risks_no_more_after_the_price_has_left_its_stop() -> 
     scene = market(AT_RISK | {"confirm_above_notional": 1.0})
     asked = only(ConfirmationRequested, scene.send(proposal(NOW, "long", 100.0, stop_price=75.0)))
     scene.send(bar(NOW + 1, 125.0))
-    assert (asked.quantity, decided(scene, confirm(NOW + 1, asked.id))) == (40, "20 risk_per_trade_pct")
+    assert (asked.quantity, decided(scene, confirm(NOW + 1, asked.id))) == (Decimal(40), "20 risk_per_trade_pct")
 
 
 def test_a_command_can_lower_the_risk_but_not_raise_it_or_drop_the_threshold() -> None:

@@ -90,6 +90,7 @@ NUMBERS = {
     "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi",
     "time": """
+        PredictionsScored.since PredictionsScored.until
         LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         VerdictRequested.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
@@ -98,7 +99,7 @@ NUMBERS = {
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         TradeApproved.closes_at
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
-        PredictionsScored.since PredictionsScored.until PositionPredicted.expires_at""",
+        PositionPredicted.expires_at""",
     "any": """
         Sample.mean_pct Sample.others_mean_pct
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct

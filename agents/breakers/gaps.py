@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from quorum.agents.agent import NEVER, Agent, Handler, State
 from quorum.agents.breakers.board import Board
+from quorum.agents.calendar import calendars
 from quorum.agents.features import SEEN_AT, Features
-from quorum.agents.risk.checks.calendar import calendars
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked

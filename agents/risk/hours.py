@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from quorum.agents.agent import NEVER, Agent, Handler, State
-from quorum.agents.risk.checks.calendar import calendars
+from quorum.agents.calendar import calendars
 from quorum.agents.strategy import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book

@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.risk.checks.calendar import Calendar
+from quorum.agents.calendar import Calendar
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.agents.strategy import RETRY_S
 from quorum.replay.formats import moment, span

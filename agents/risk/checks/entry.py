@@ -8,12 +8,12 @@ import msgspec
 
 from quorum.agents import features as f
 from quorum.agents.breakers import Breakers
+from quorum.agents.calendar import Calendar
 from quorum.agents.features import Features
 from quorum.agents.lessons.agent import Lessons
 from quorum.agents.memory.trades import Trades
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.risk.checks.calendar import Calendar
 from quorum.agents.rules.margin import Holding
 from quorum.agents.rules.money import ZERO
 from quorum.agents.rules.sizing import Sizing

@@ -7,8 +7,8 @@ from decimal import Decimal
 
 from msgspec.structs import asdict, replace
 
+from quorum.agents.calendar import calendars
 from quorum.agents.own_risk.agent import OwnRisk
-from quorum.agents.risk.checks.calendar import calendars
 from quorum.agents.risk.checks.entry import Entry, Facts, Standing
 from quorum.agents.risk.checks.prices import collar_price
 from quorum.agents.risk.checks.table import CHECKS, Reduces, Rejects

@@ -151,7 +151,8 @@ def staged(rule: Breaker, value: int = 2, **settings: Any) -> Stage:
 def test_a_breaker_trips_only_beyond_its_limit(rule: Breaker) -> None:
     assert staged(rule, 0).trips() == staged(rule, 1).trips() == []
     [trip], row, case = staged(rule).trips(), BREAKERS[rule], CASES[rule]
-    assert (trip.rule, trip.limit, trip.value) == (rule, case.limit, pytest.approx(case.values[2]))
+    assert (trip.rule, trip.limit) == (rule, case.limit)
+    assert trip.value == pytest.approx(case.values[2])
     assert (trip.action, trip.key) == (row.action, "book" if row.scope == "book" else BTC)
 
 
@@ -193,7 +194,7 @@ def test_an_action_that_could_have_no_effect_is_refused(rule: str, text: str) ->
 
 # Measures
 
-MOVES = {
+MOVES: dict[str, tuple[list[Event], float | None]] = {
     "a fall over exactly five minutes": ([bar(3, 95.0), bar(6, 89.0)], 11.0),
     "the same fall over six": ([bar(3, 95.0), bar(7, 89.0)], None),
     "a rise from a low in between": ([bar(2, 95.0), bar(3, 106.4)], 12.0),

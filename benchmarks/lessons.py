@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from itertools import product
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 import numpy as np
@@ -95,7 +96,7 @@ def judged(lesson: LessonProposed, cases: Sequence[Case]) -> tuple[Floats, Float
     refused = np.array([case.return_pct for case in after if matches(lesson.conditions, case.conditions)])
     others = [group for conditions, group in groups_of(after).items() if conditions != lesson.conditions]
     peers = sorted(others, key=lambda group: abs(len(group) - len(refused)))[:PEERS]
-    return refused, np.array([-len(refused) * np.mean([case.return_pct for case in group]) for group in peers] or [0])
+    return refused, np.array([-len(refused) * fmean([case.return_pct for case in group]) for group in peers] or [0.0])
 
 
 def real_row(histories: Sequence[list[TradeClosed]], max_p_value: float) -> str:

@@ -138,7 +138,7 @@ def test_a_manual_trade_passes() -> None:
     desk.apply(bar(NOW + MORNING, 100.0))
     assert only(
         TradeApproved, command(desk, TradeRequested, NOW + MORNING, instrument=BTC, target="long", stop_price=90.0)
-    )
+    ).request
 
 
 def test_a_lesson_applies_to_a_trade_that_awaited_confirmation() -> None:

@@ -49,7 +49,7 @@ NUMBERS = {
         TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance
         TradeApproved.target_distance TradeApproved.collar_price""",
     "size": """
-        PlacementStarted.quantity TradeApproved.adds_to
+        PlacementStarted.quantity
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": """

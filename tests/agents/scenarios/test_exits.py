@@ -58,13 +58,11 @@ class Position(Scene):
     def command(self, kind: type[Event], **fields: Any) -> list[Event]:
         return self.send(make_input(kind, self.minute, "book", operator="ann", **fields))
 
-    def restart(self, exits: ExitSettings | None = None) -> list[Event]:
+    def change(self, exits: ExitSettings) -> list[Event]:
         saved, before = self.snapshot(), self.desk.book
-        self.desk = Desk(replace(before, exits=exits or before.exits), REPLAY)
+        self.desk = Desk(replace(before, exits=exits), REPLAY)
         self.desk.restore(saved)
         self._witness.switch_to(self.desk)
-        if exits is None:
-            return []
         self.desk.adapt(before)
         return self.send(make_input(BookChanged, self.minute, "book", settings=settings_of(self.desk.book)))
 
@@ -276,20 +274,20 @@ def test_a_rule_is_told_when_it_has_no_adds_left() -> None:
 def test_a_wider_trail_does_not_loosen_the_stop() -> None:
     position = Position(TRAIL)
     position.trade_at(104)
-    assert sent(position.restart(ExitSettings(trail_atr=8)) + position.at(110)) == []
+    assert sent(position.change(ExitSettings(trail_atr=8)) + position.at(110)) == []
     assert sent(position.at(111)) == ["trailing stop 95"]
 
 
 def test_a_replacement_is_finished_after_exits_are_turned_off() -> None:
     position = Position(TRAIL)
     new = only(OrderRequested, position.at(104))
-    position.restart(ExitSettings())
+    position.change(ExitSettings())
     assert cancels(position.send(accepted(new))) == {position.stop.id}
 
 
 def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
     position = Position({})
-    assert "from the next position on" in only(AlertRaised, position.restart(ExitSettings(trail_atr=1))).text
+    assert "from the next position on" in only(AlertRaised, position.change(ExitSettings(trail_atr=1))).text
     assert sent(position.at(110)) == []
 
 

@@ -30,7 +30,7 @@ PERIODS = {
 }
 DAYS_PER_PERIOD = 2
 RULES = {"hold": "buy_and_hold", "trend": "ema_cross"}
-LIMITS = {"max_daily_loss_pct": 2.0, "max_24h_loss_pct": 5.0, "max_move_pct": 10.0}
+LIMITS = {"max_daily_loss_pct": 2.0, "max_rolling_loss_pct": 5.0, "max_move_pct": 10.0}
 LAYERS: dict[str, dict[str, Any]] = {"none": {}, "stop": LIMITS, "close": LIMITS | {"actions": {"daily_loss": "close"}}}
 PICTURE = Path(__file__).parents[1] / "docs" / "img" / "crash.png"
 

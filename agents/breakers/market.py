@@ -72,7 +72,7 @@ class MarketWatch(Agent[MarketState]):
         state.prices[:] = self._portfolio.prices
         if before.breakers.move_window_min != self.book.breakers.move_window_min:
             state.moves.fill(0.0)
-        if before.breakers.max_24h_loss_pct is None or equity <= 0.0:
+        if before.breakers.max_rolling_loss_pct is None or equity <= 0.0:
             self._measure_losses_from(equity + paid)
         else:
             state.equities.reshape(-1, 3)[:, 1:] *= (equity + paid) / equity

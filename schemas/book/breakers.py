@@ -37,7 +37,7 @@ class Row(NamedTuple):
 BREAKERS: dict[Breaker, Row] = {
     "drawdown": Row("max_drawdown_pct", " %", "book", "stop", "operator", is_silent=True),
     "daily_loss": Row("max_daily_loss_pct", " %", "book", "stop", "day_end", is_silent=True),
-    "rolling_loss": Row("max_24h_loss_pct", " %", "book", "alert", "day_end"),
+    "rolling_loss": Row("max_rolling_loss_pct", " %", "book", "alert", "day_end"),
     "losing_streak": Row("max_losing_streak", "", "book", "stop", "cooldown", is_silent=True),
     "flash_move": Row("flash_move_pct", " %", "instrument", "stop", "cooldown", is_silent=True),
     "fast_move": Row("max_move_pct", " %", "instrument", "ask", "cooldown"),
@@ -66,7 +66,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """Maximum number of consecutive questions without a usable answer."""
     cooldown_min: Minutes = 60
     """Time from the last breach until a breaker with the reset `cooldown` resets."""
-    max_24h_loss_pct: Percent | None = None
+    max_rolling_loss_pct: Percent | None = None
     """Maximum loss from the highest equity of the last 24 hours."""
     max_move_pct: Percent | None = None
     """Maximum fall from the high, or rise from the low, of the last `move_window_min` minutes."""

@@ -164,7 +164,7 @@ breakers:  # never block exits or stops; null: off (docs/breakers.md)
   flash_move_pct: {flash_move_pct}  # move within one bar; halts the instrument
   max_failed_votes: 20  # questions in a row without a usable answer
   cooldown_min: {cooldown_min}  # from the last breach to the reset
-  max_24h_loss_pct: 5.0  # from the highest equity of the last 24 hours; alerts
+  max_rolling_loss_pct: 5.0  # from the highest equity of the last 24 hours; alerts
   max_move_pct: {max_move_pct}  # within the window; a person must then confirm entries
   move_window_min: 5  # minutes that this move is measured over
   max_spread_bps: null  # from bid to ask; needs quotes

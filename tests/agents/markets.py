@@ -129,7 +129,7 @@ def books(draw: st.DrawFn, market: Market) -> Book:
         "max_failed_votes": maybe(1),
         "cooldown_min": 5,
         "max_move_pct": maybe(2.0),
-        "max_24h_loss_pct": maybe(0.3),
+        "max_rolling_loss_pct": maybe(0.3),
         "max_spread_bps": maybe(5.0),
         "max_slippage_bps": maybe(20.0),
     }

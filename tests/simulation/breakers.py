@@ -23,7 +23,7 @@ def breaker_scenario_of(seed: int) -> Scenario:
     """Return a scenario with a style, whose breakers trip often."""
     scenario, random = styled_scenario_of(seed), Random(f"{seed}/breakers")
     limits: dict[str, Any] = {
-        "max_24h_loss_pct": 1.0,
+        "max_rolling_loss_pct": 1.0,
         "max_move_pct": 3.0,
         "max_spread_bps": 5.0,
         "max_data_gap_s": 3 * scenario.book.features.bar_s,

@@ -219,16 +219,16 @@ def test_a_move_is_measured_over_the_window(name: str) -> None:
     ids=["across midnight", "over more than a day", "a gap after a weekend"],
 )
 def test_the_loss_over_24_hours_ignores_the_calendar(prices: dict[int, float], trips: int) -> None:
-    stage = Stage(max_24h_loss_pct=5)
+    stage = Stage(max_rolling_loss_pct=5)
     stage.send(filled(stage.order(1), 100), *(bar(minute, price) for minute, price in prices.items()))
     assert len(stage.trips()) == trips
 
 
 def test_a_hedge_and_a_withdrawal_are_no_loss() -> None:
-    stage = Stage(max_24h_loss_pct=5)
+    stage = Stage(max_rolling_loss_pct=5)
     stage.send(filled(stage.order(1), 100), filled(stage.order(1, "short", ETH), 100))
     stage.send(bar(2, 80.0), bar(2, 80.0, key=ETH))
-    stage.change(max_24h_loss_pct=5, cash=70_000)
+    stage.change(max_rolling_loss_pct=5, cash=70_000)
     stage.send(bar(3, 80.0), bar(3, 80.0, key=ETH))
     assert stage.trips() == []
 

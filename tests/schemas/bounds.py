@@ -177,7 +177,7 @@ MAY_BE_EMPTY = """
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency
     Checked.limit Checked.limit_value Checked.value Checked.reason
-    ScheduleEnded.reason Route.excluded TradeApproved.style
+    ScheduleEnded.reason Route.excluded TradeApproved.style OrderRequested.replaces
     TweetPosted.author TweetPosted.url NewsPublished.source NewsPublished.text NewsPublished.url
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256
     VerdictFailed.repeats ModelCallEnded.detail ModelCallEnded.reply ModelCallEnded.reply_sha256

@@ -246,7 +246,8 @@ class Exits(Agent[ExitsState]):
                 return self._orders.cancel_entries(
                     event, f"its {order.role} has traded", order.index, OTHER[order.side]
                 )
-            elif position and order.exit_kind == "time_exit":  # a vote may have come while the exit was under way
+            elif position and order.exit_kind == "time_exit" and self.book.strategy.mode != "advisory":
+                # A vote may have come while the exit was under way.
                 self._strategy.spend(self.lead_of[event.key], position.side)
         return ()
 

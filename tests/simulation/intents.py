@@ -86,7 +86,7 @@ class Intents:
         elif isinstance(event, ConfirmationRequested) or (isinstance(event, TradeApproved) and not event.reduce_only):
             self._calls[event.instrument].answered = True
             self._accepted.add(event.proposal)
-        elif isinstance(event, TradeRejected) and event.proposal not in self._accepted:
+        elif isinstance(event, TradeRejected) and event.proposal not in self._accepted and not event.adds:
             call = self._calls[event.instrument]
             call.answered = event.limit == "stop_price"  # the price has already passed the proposed stop
             call.answered |= event.reason in ("similar trades lost", "losing pattern")  # these judge a signal once

@@ -17,7 +17,7 @@ from tests.agents.scene import all_of
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, Run, managed_scenario_of, run
 
-SEEDS = range(40)
+SEEDS = (*range(40), 285, 321, 322)
 
 
 @cache

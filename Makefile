@@ -76,8 +76,8 @@ kafka-jars: ## Fetch the jars listed in deploy/kafka/pom.xml and record their ch
 .PHONY: lock
 lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
 	@$(COMPILE) pyproject.toml $(EXTRAS) --output-file requirements/runtime.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --group dev --constraints requirements/runtime.lock \
-	    --output-file requirements/dev.lock
+	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra search --extra ray --extra gym --group dev \
+	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --group crosscheck --constraints requirements/dev.lock \
 	    --output-file requirements/crosscheck.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
@@ -86,7 +86,7 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	    --output-file requirements/local.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
 
-# All but `local`, which is large and has its own lock, and `postgres`, whose LGPL driver stays out of the image.
+# The image's extras. It leaves out `local` (large), `postgres` (an LGPL driver) and those for research.
 EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.

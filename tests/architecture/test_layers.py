@@ -20,10 +20,11 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     "connectors": frozenset({"schemas"}),
     "strategies": frozenset({"schemas", "agents", "connectors"}),
     "replay": frozenset({"schemas", "agents", "connectors", "strategies"}),
+    "experiments": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
     "streams": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
     "api": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "streams"}),
-    "cli": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "streams", "api"}),
-    "research": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "cli"}),
+    "cli": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "experiments", "streams", "api"}),
+    "research": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "experiments", "cli"}),
 }
 """The layers: for each package, the other packages of the project that it may import."""
 

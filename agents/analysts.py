@@ -48,11 +48,9 @@ HOLD_CLOSES = "HOLD closes a position that is open."
 def instruction_of(book: Book) -> InstructionPart:
     """Return the instruction that a book's questions begin with. A custom prompt's text includes its slots."""
     analysts = book.analysts
-    if analysts.prompt:
-        return InstructionPart(text=analysts.prompt.text)
     closes = book.strategy.hold_exits and book.strategy.mode != "advisory"
     text = INSTRUCTIONS[analysts.prompt_version].replace("{hold}", HOLD_CLOSES if closes else HOLD_KEEPS)
-    return InstructionPart(text=text)
+    return InstructionPart(text=analysts.prompt.text if analysts.prompt else text, sample=analysts.sample)
 
 
 def instruction_line(book: Book) -> bytes:

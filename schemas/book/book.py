@@ -154,6 +154,8 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """Minimum confidence at which a HOLD from the screen ends the question. An abstention always ends it."""
     screen_deadline_s: Seconds = 10
     """How long to wait for the screen before the others are asked; part of `deadline_s`."""
+    sample: Annotated[int, Meta(ge=0, le=1_000_000)] = 0
+    """Another number asks the same questions again, and a cassette keeps the answers of each number apart."""
 
 
 class ConsensusSettings(Section, frozen=True, kw_only=True):

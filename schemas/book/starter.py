@@ -81,6 +81,7 @@ analysts:
   screen_confidence: 0.6  # a HOLD at least this confident ends the question
   screen_deadline_s: 10  # then the others are asked; part of deadline_s
   prompt: null  # your own prompt file, or a built-in one: headlines, numbers
+  sample: 0  # another number records a new set of answers to the same questions
 
 consensus:
   agree: {agree}  # models that must agree; fewer give no signal

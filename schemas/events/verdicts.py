@@ -37,6 +37,8 @@ class InstructionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="
     """The instructions to the model. They are written and versioned by us and never come from outside."""
 
     text: Text
+    sample: Count = 0
+    """The book's `analysts.sample`. Models do not see it; it gives the prompt another hash, and so another answer."""
 
 
 class PricePart(Record, frozen=True, kw_only=True, tag_field="part", tag="price"):

@@ -1,0 +1,24 @@
+"""A cassette keeps one set of answers per sample number."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from benchmarks.stubmodel import StubModel
+from quorum.agents.analysts import instruction_line
+from tests.replay.cassettes import bars, book, record
+
+
+def test_each_sample_is_asked_once(tmp_path: Path) -> None:
+    bars(tmp_path / "archive", 50)
+    with StubModel() as stub:
+        first = book(stub)
+        second = replace(first, analysts=replace(first.analysts, sample=1))
+        calls = [record(each, tmp_path).calls.total() for each in (first, second, first, second)]
+    assert calls == [6, 6, 0, 0]
+
+
+def test_sample_zero_keeps_the_key_of_older_recordings() -> None:
+    assert b"sample" not in instruction_line(book(None))

@@ -73,6 +73,7 @@ NUMBERS = {
         ModelCallEnded.latency_ms OutcomeMeasured.best_pct
         PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
         ConsensusReached.agree ConsensusReached.of RegimeAssessed.volatility PricePart.atr PricePart.volatility
+        InstructionPart.sample
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
         JournalProcessed.bars_needed SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",

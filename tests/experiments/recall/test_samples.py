@@ -6,18 +6,18 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from benchmarks.stubmodel import StubModel
+from benchmarks.stubmodel import stub_model
 from quorum.agents.analysts import instruction_line
 from tests.replay.cassettes import bars, book, record
 
 
 def test_each_sample_is_asked_once(tmp_path: Path) -> None:
     bars(tmp_path / "archive", 50)
-    with StubModel() as stub:
+    with stub_model() as stub:
         first = book(stub)
         second = replace(first, analysts=replace(first.analysts, sample=1))
         calls = [record(each, tmp_path).calls.total() for each in (first, second, first, second)]
-    assert calls == [6, 6, 0, 0]
+    assert calls == [8, 8, 0, 0]
 
 
 def test_sample_zero_keeps_the_key_of_older_recordings() -> None:

@@ -38,9 +38,10 @@ from quorum.replay.measures.standstill import TradingWatch
 from quorum.replay.measures.trades import iso
 from quorum.replay.pace import WallPacer
 from quorum.replay.report.outputs import finish, write_summary
-from quorum.replay.report.results import NO_EVENT, Summary, Unlogged, days
+from quorum.replay.report.results import NO_EVENT, Summary, Unlogged, days, trial_of_run
 from quorum.replay.rundir import BOOK, LOG, new_run
 from quorum.replay.settings import Progress, Reached, Settings
+from quorum.replay.trials import record_trials
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -88,7 +89,7 @@ class Run:
     def run(
         self, on_progress: Callable[[Progress], None], on_asked: Callable[[Reached], None] = lambda _: None
     ) -> Summary | Unlogged:
-        """Replay to the end, or until `stop`, and write the run's folder.
+        """Replay to the end, or until `stop`, write the run's folder, and add the run to the log of trials.
 
         Answers that are missing from the cassette are requested before the replay, and `on_asked` reports progress. An
         earlier run in the folder is replaced at the end.
@@ -103,13 +104,15 @@ class Run:
             if self.settings.speed is not None and self.settings.cassette is not None:
                 self._ask(on_progress, on_asked)  # a paced replay cannot wait for answers
             try:
-                return self._run(out, on_progress)
+                summary = self._run(out, on_progress)
             except NotRecordedError:
                 if self.settings.cassette is None:
                     raise
                 rmtree(out / LOG)
                 self._ask(on_progress, on_asked)
-                return self._run(out, on_progress)
+                summary = self._run(out, on_progress)
+        record_trials([trial_of_run(self.book, summary)])
+        return summary
 
     def _ask(self, on_progress: Callable[[Progress], None], on_asked: Callable[[Reached], None]) -> None:
         """Request the answers that are missing from the cassette, if the book allows it."""

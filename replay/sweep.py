@@ -12,7 +12,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Generator, Mapping, Sequence
 from copy import deepcopy
-from itertools import product
+from itertools import accumulate, product
 from pathlib import Path
 from typing import Any
 
@@ -31,11 +31,15 @@ from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.measures.curves import buy_and_hold, counted_days, returns_on
 from quorum.replay.measures.marks import Priced, curve_of, marks_of
 from quorum.replay.measures.metrics import CURVE_METRICS, measure
+from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import Stop, TradingWatch
 from quorum.replay.measures.unused import SettingsWatch
+from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
+from quorum.replay.trials import Trial, trial_of
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
@@ -86,6 +90,16 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Settings that had no effect on the run, by path, with the reason."""
     unfunded: tuple[str, ...] = ()
     """Perpetuals that were held at a funding time without a rate."""
+    trades: int = 0
+    """Number of closed round trips."""
+    days: tuple[int, ...] = ()
+    """Days since 1970, to the end of the data even if trading stopped before."""
+    returns: tuple[float, ...] = ()
+    """The book's return on each of the days, as a fraction."""
+    market: tuple[float, ...] = ()
+    """The return of buy and hold on each of the days."""
+    trial: Trial | None = None
+    """The run's entry for `record_trials`."""
     failure: str = ""
     """Why the run failed. The other results are then invalid."""
 
@@ -200,6 +214,10 @@ class SharedData:
         self._run = sources.verdicts
         self._loaded: dict[bytes, RecordedAnswers | None] = {}
         self._answers: dict[bytes, dict[tuple[str, str], Verdict]] = {}
+        sampler = PriceSampler(book)
+        for frame, rows in zip(self._frames, accumulate(map(len, self._frames)), strict=True):
+            sampler.process(frame, rows)
+        self._prices = sampler.prices()
         days = [np.unique((frame.observed_at - 1) // NS_PER_DAY) for frame in self._frames]
         self._priced = Priced(
             days=np.unique(np.concatenate(days)) if days else np.empty(0, np.int64),
@@ -221,7 +239,7 @@ class SharedData:
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
         closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))
-        return log.outcome(setting, book, self._priced, closes)
+        return log.outcome(setting, book, self._priced, closes, self._prices)
 
     def _recorded_answers(self, book: Book) -> RecordedAnswers | None:
         """Return the recorded questions. They are read once for all books that they apply to."""
@@ -277,12 +295,16 @@ class SweepLog:
             self._watch.apply(event)
             self._settings.apply(event)
 
-    def outcome(self, setting: Setting, book: Book, priced: Priced, closes: dict[str, float]) -> Outcome:
+    def outcome(
+        self, setting: Setting, book: Book, priced: Priced, closes: dict[str, float], prices: Prices
+    ) -> Outcome:
         """Return the outcome of the run, which ended at the prices `closes`."""
         counts = self._counts
         marks = marks_of(self._marks, book, self._first_clock, priced, closes)
         start, end = int(marks.times[0]), int(marks.times[-1])
         curve = curve_of(book, priced, marks.times, marks.equity, self._watch.stopped_at(start, end))
+        days, instruments = counted_days(marks.times, book.periods_per_year, priced.days), list(prices)
+        held = buy_and_hold(marks.times, prices, instruments, float(book.cash), book.venue.taker_bps)
         return Outcome(
             setting=setting,
             orders=counts[OrderRequested],
@@ -294,7 +316,22 @@ class SweepLog:
             stopped=self._watch.stop(start, end),
             unused=self._settings.unused(book),
             unfunded=tuple(self._watch.derivatives.unfunded(book, end)),
+            trades=self._round_trips(),
+            days=tuple(days.tolist()),
+            returns=returns_on(days, marks.times, marks.equity),
+            market=returns_on(days, marks.times, held),
+            trial=trial_of(book, start, end, counts[OrderFilled], float(marks.equity[-1])),
         )
+
+    def _round_trips(self) -> int:
+        """Count the positions that were closed or reversed."""
+        sides, closed = Counter[str](), 0
+        for event in self._marks:
+            if type(event) is PositionChanged:
+                side = (event.quantity > 0) - (event.quantity < 0)
+                closed += sides[event.instrument] not in (0, side)
+                sides[event.instrument] = side
+        return closed
 
 
 def _archive_settings(book: Book) -> tuple[object, ...]:

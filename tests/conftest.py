@@ -61,17 +61,19 @@ def pytest_sessionfinish() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Keep fixtures that outlive a test away from the user's own cache, tokens and folder of trusted code."""
+    """Keep fixtures that outlive a test away from the user's own cache, tokens, trials and folder of trusted code."""
     os.environ["QUORUM_TRUST_DIR"] = str(tmp_path_factory.mktemp("trusted"))
     os.environ["QUORUM_TOKEN_DIR"] = str(tmp_path_factory.mktemp("tokens"))
     os.environ["QUORUM_CACHE_DIR"] = str(tmp_path_factory.mktemp("cache"))
+    os.environ["QUORUM_TRIAL_LOG"] = str(tmp_path_factory.mktemp("trials") / "session")
 
 
 @pytest.fixture(autouse=True)
-def _trust_of_the_test() -> Iterator[None]:
-    """Start each test with no code trusted."""
+def _state_of_the_test() -> Iterator[None]:
+    """Start each test with no code trusted and no trial logged."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("QUORUM_TRUST_DIR", str(Path(os.environ["QUORUM_TRUST_DIR"]) / secrets.token_hex(8)))
+        patch.setenv("QUORUM_TRIAL_LOG", str(Path(os.environ["QUORUM_TRIAL_LOG"]).with_name(secrets.token_hex(8))))
         yield
 
 

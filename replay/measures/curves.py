@@ -33,25 +33,45 @@ def _ending(times: Ints) -> Ints:
 
 
 def daily_returns(times: Ints, values: Floats, periods_per_year: int, priced_days: Ints) -> tuple[float, ...]:
-    """Return the change from one UTC midnight to the next, as fractions.
+    """Return the change from one UTC midnight to the next, as fractions, for each of the `counted_days`.
 
-    With 365 periods a year, every calendar day counts. With 252, only days of the market's week with a price count
-    (`priced_days`, days since 1970); changes on other days are added to the counted day before them. Empty if equity
-    was at or below zero at some midnight, because later returns are undefined.
+    Empty if equity was at or below zero at some midnight, because later returns are undefined.
+    """
+    closes = _closes(times, values, counted_days(times, periods_per_year, priced_days))
+    return () if min(closes[:-1], default=0) <= 0 else _changes(closes)
+
+
+def returns_on(days: Ints, times: Ints, values: Floats) -> tuple[float, ...]:
+    """Return one return for each of the days, whatever happened: ruin is -1, and the days after it are 0."""
+    closes = np.array(_closes(times, values, days))
+    return _changes(np.where(np.minimum.accumulate(closes) > 0, closes, 0.0).tolist())
+
+
+def counted_days(times: Ints, periods_per_year: int, priced_days: Ints) -> Ints:
+    """Return the days, since 1970, that have a return.
+
+    With 365 periods a year, every calendar day counts. With 252, only days of the market's week with a price count;
+    changes on other days are added to the counted day before them.
     """
     if len(times) == 0:
-        return ()
+        return times
     days = _ending(times) // NS_PER_DAY
-    counted = np.arange(days[0], days[-1] + 1)
+    counted: Ints = np.arange(days[0], days[-1] + 1)
     if periods_per_year != 365:  # noqa: PLR2004 - the book's own constant
         counted = counted[np.isin(_weekday(counted), _market_week(priced_days)) & np.isin(counted, priced_days)]
-    if len(counted) == 0:
-        return ()
-    last = np.append(np.searchsorted(days, counted[1:], side="left"), len(times)) - 1
-    closes = [float(values[0]), *values[np.maximum(last, 0)].tolist()]
-    if min(closes[:-1]) <= 0:
-        return ()
-    return tuple(after / before - 1 for before, after in pairwise(closes))
+    return counted
+
+
+def _closes(times: Ints, values: Floats, days: Ints) -> list[float]:
+    """Return the first value, and the last one of each day."""
+    if len(days) == 0:
+        return []
+    last = np.append(np.searchsorted(_ending(times) // NS_PER_DAY, days[1:], side="left"), len(times)) - 1
+    return [float(values[0]), *values[np.maximum(last, 0)].tolist()]
+
+
+def _changes(closes: Sequence[float]) -> tuple[float, ...]:
+    return tuple(after / before - 1 if before else 0.0 for before, after in pairwise(closes))
 
 
 def _weekday(days: Ints) -> Ints:

@@ -54,11 +54,22 @@ class PriceSampler:
         if not samples or samples[-1] != (time, price):
             samples.append((time, price))
 
-    def write(self, path: Path) -> None:
-        """Write the samples as Parquet: instrument, time (ns), price."""
+    def _add_last(self) -> None:
         ends, last_times, last_prices, _ = self._state
         for k in np.flatnonzero(ends).tolist():
             self._add(k, last_times.item(k), last_prices.item(k))
+
+    def prices(self) -> dict[str, tuple[Ints, Floats]]:
+        """Return the times and prices of the samples, by instrument."""
+        self._add_last()
+        return {
+            instrument: (np.array([time for time, _ in samples], np.int64), np.array([price for _, price in samples]))
+            for instrument, samples in zip(self._instruments, self._samples, strict=True)
+        }
+
+    def write(self, path: Path) -> None:
+        """Write the samples as Parquet: instrument, time (ns), price."""
+        self._add_last()
         names, times, prices = [], [], []
         for instrument, samples in zip(self._instruments, self._samples, strict=True):
             for time, price in samples:

@@ -31,6 +31,7 @@ from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, meas
 from quorum.replay.measures.standstill import Stop, TradingWatch
 from quorum.replay.measures.trades import Adjustment, Fill, Ledger, iso, read_bookings
 from quorum.replay.rundir import Prices, RunDir
+from quorum.replay.trials import Trial, trial_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -130,7 +131,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     For a run that kept only its decisions, `facts` must contain `started_at`, in ns.
     """
     book, prices, facts, log_mode = run.book(), run.prices(), dict(facts), run.log_mode()
-    priced, watch = _priced(prices), TradingWatch.read(run)
+    priced, watch = priced_of(prices), TradingWatch.read(run)
     marks = _read_marks(run, book, prices, priced, facts.pop("started_at", None))
     start, end = int(marks.times[0]), int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
@@ -184,6 +185,13 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     return Results(run, book, prices, marks, held, curve, fills, ledger, reasons, signals, rulings, outcomes, summary)
 
 
+def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
+    """Return a run's entry in the log of trials."""
+    start, end = (int(np.datetime64(at.removesuffix("Z"), "ns").astype(int)) for at in (summary.start, summary.end))
+    fills = summary.fills if isinstance(summary, Unlogged) else int(summary.metrics.get("fills") or 0)
+    return trial_of(book, start, end, fills, summary.end_equity)
+
+
 def days(start: int, end: int) -> float:
     """Return the time between two times in ns, in days."""
     return round((end - start) / NS_PER_DAY, 6)
@@ -200,7 +208,7 @@ def _drawdown_span(marks: Marks) -> DrawdownSpan | None:
     )
 
 
-def _priced(prices: Prices) -> Priced:
+def priced_of(prices: Prices) -> Priced:
     """Return when prices were available."""
     days = [np.unique((at - 1) // NS_PER_DAY) for at, _ in prices.values()]
     return Priced(

@@ -7,10 +7,10 @@ Each outcome equals that of `quorum replay` with the same book.
 
 from __future__ import annotations
 
-import signal
 import threading
 from collections import Counter
 from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import closing
 from copy import deepcopy
 from itertools import accumulate, product
 from pathlib import Path
@@ -18,7 +18,6 @@ from typing import Any
 
 import msgspec
 import numpy as np
-from loky import ProcessPoolExecutor
 
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
@@ -37,6 +36,7 @@ from quorum.replay.measures.metrics import CURVE_METRICS, measure
 from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import Stop, TradingWatch
 from quorum.replay.measures.unused import SettingsWatch
+from quorum.replay.pool import DIED, LocalPool
 from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.trials import Trial, trial_of
@@ -155,7 +155,7 @@ def sweep(
     books = [book_with(data, setting, build) for setting in settings]
     if any("archive" in setting for setting in settings):
         raise BookError("a sweep cannot vary the archive, because all runs share the same market data")
-    if any(_archive_settings(book) != _archive_settings(books[0]) for book in books):
+    if any(archive_settings(book) != archive_settings(books[0]) for book in books):
         raise BookError("a sweep cannot vary instrument ids or text keys, because all runs share the same market data")
     if workers == 1:
         shared_data = SharedData(sources, books[0])
@@ -163,15 +163,15 @@ def sweep(
             yield shared_data.outcome(book, setting)
         return
     open_archive(sources.archive, books[0], sources.start_ns, sources.end_ns)
-    # Unlike multiprocessing, loky does not run the caller's script again in each worker.
-    with ProcessPoolExecutor(workers, initializer=_ignore_interrupts) as pool:
-        futures = [pool.submit(_outcome, sources, *task) for task in zip(map(encode, books), settings, strict=True)]
-        try:
-            for future in futures:
-                yield future.result()
-        finally:
-            for future in futures:
-                future.cancel()
+    tasks = [(sources, encode(book), setting) for book, setting in zip(books, settings, strict=True)]
+    finished: dict[int, Outcome] = {}
+    due = 0
+    with closing(LocalPool(workers)) as pool:
+        for index, outcome in pool.run(_outcome, tasks):
+            finished[index] = outcome or Outcome(setting=settings[index], failure=DIED)
+            while due in finished:
+                yield finished.pop(due)
+                due += 1
 
 
 def ask_models(
@@ -185,9 +185,11 @@ def ask_models(
 ) -> None:
     """Request all answers that a run of the sweep would miss, and add them to the cassette.
 
-    Settings that lead to the same questions ask them once. Raises the errors of `record_span`, and QuorumError if a
-    question stays unanswered, because runs that miss some answers cannot be compared.
+    Settings that lead to the same questions ask them once, and `per_run_usd` caps all settings together. Raises the
+    errors of `record_span`, and QuorumError if a question stays unanswered, because runs that miss some answers cannot
+    be compared.
     """
+    from quorum.replay.cassette.ask import recorded_run  # noqa: PLC0415 - imports model clients
     from quorum.replay.cassette.find import Span, check_answered, record_span  # noqa: PLC0415 - imports model clients
 
     books = [book_with(data, setting, build) for setting in settings]
@@ -196,8 +198,12 @@ def ask_models(
         return
     recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
     span = Span(sources.archive, sources.start_ns, sources.end_ns)
-    for book in {_question_settings(book): book for book in asking}.values():
-        check_answered(book, record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping))
+    distinct = list({question_settings(book): book for book in asking}.values())
+    run = recorded_run(distinct[0], *span)
+    for book in distinct:
+        ends = book is distinct[-1]
+        asked = record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping, run=run, ends=ends)
+        check_answered(book, asked)
 
 
 class SharedData:
@@ -334,12 +340,12 @@ class SweepLog:
         return closed
 
 
-def _archive_settings(book: Book) -> tuple[object, ...]:
+def archive_settings(book: Book) -> tuple[object, ...]:
     """Return the settings that determine which events are read from the archive."""
     return tuple((instrument.id, instrument.kind) for instrument in book.instruments), book.text.keys
 
 
-def _question_settings(book: Book) -> bytes:
+def question_settings(book: Book) -> bytes:
     """Return the settings that determine which questions are asked. Limits, stops and fees usually do not."""
     if book.questions_depend_on_trades:
         return encode(book)
@@ -350,13 +356,9 @@ _shared_data: list[SharedData] = []
 """The shared data of this worker process."""
 
 
-def _ignore_interrupts() -> None:
-    """Leave Ctrl-C to the parent process."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-
-
-def _outcome(sources: Sources, encoded: bytes, setting: Setting) -> Outcome:
+def _outcome(task: tuple[Sources, bytes, Setting]) -> Outcome:
     """Run one setting in a worker. The first one reads the archive, so that an error in it reaches the parent."""
+    sources, encoded, setting = task
     book = msgspec.json.decode(encoded, type=Book)
     if not _shared_data:
         _shared_data.append(SharedData(sources, book))

@@ -136,9 +136,15 @@ def record_span(
     on_asked: Callable[[Reached], None],
     stopping: threading.Event,
     make: ModelClients = own_book_clients,
+    *,
+    run: str = "",
+    ends: bool = True,
 ) -> Asked:
-    """Ask and record as `record` does, for a time span of an archive."""
-    with Recording(book, cassette, recorded_run(book, *span), make) as recording:
+    """Ask and record as `record` does, for a time span of an archive.
+
+    Recordings with the same `run` share one `per_run_usd`, until one that `ends` the run has all its answers.
+    """
+    with Recording(book, cassette, run or recorded_run(book, *span), make) as recording:
         ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
         while (
             requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask)
@@ -150,7 +156,7 @@ def record_span(
                     f"interrupted: {len(recording.asked.requests):,} answers are kept in"
                     f" {cassette}; run the same command again to continue"
                 )
-        if not recording.asked.failed:
+        if ends and not recording.asked.failed:
             recording.complete()
         return recording.asked
 

@@ -93,6 +93,17 @@ def test_a_sweep_records_the_questions_of_each_setting(stub: StubModel, tmp_path
     assert [outcome.failure for outcome in sweep(data, settings, sources, 1)] == ["", ""]
 
 
+def test_all_settings_of_a_sweep_share_one_budget(stub: StubModel, tmp_path: Path) -> None:
+    rules = book(stub, strategy=RULE, rag=SHOWN)
+    cap = sum(record(rules, tmp_path).cost_usd.values()) * 5 / 4
+    stub.prompt_tokens = stub.reply_tokens = 0
+    settings: list[Setting] = [{"venue.taker_bps": fee, "budget.per_run_usd": f"{cap:.4f}"} for fee in (1, 20, 40)]
+    sources = Sources(archive=tmp_path / "archive", cassette=tmp_path / "shared")
+    with pytest.raises(QuorumError, match="over budget"):
+        ask_models(msgspec.to_builtins(rules), settings, sources, lambda _: None, lambda _: None, threading.Event())
+    assert 0 < (stub.prompt_tokens * 2 + stub.reply_tokens * 10) / 1e6 <= cap
+
+
 def test_a_recording_gives_up_on_an_unreachable_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bars(tmp_path / "archive", 600)
     monkeypatch.setattr(ask.Recording, "ask_model", lambda _, request: failed(request, "unavailable", 0))

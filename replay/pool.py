@@ -1,0 +1,89 @@
+"""Runs tasks on processes of this machine. A task that kills its process affects no other task."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from typing import Protocol, TypeVar
+
+from loky import BrokenProcessPool, ProcessPoolExecutor
+
+Task = TypeVar("Task")
+Result = TypeVar("Result")
+DIED = "its process crashed or ran out of memory"
+ORPHAN_CHECK_S = 1.0
+
+
+class Pool(Protocol):
+    """Processes that outlive their tasks, so that they can keep data between them."""
+
+    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
+        """Yield each task's index and result as it ends; None if its process died. Raises what `work` raises."""
+
+    def close(self) -> None:
+        """End the processes and the tasks that they are running."""
+
+
+class LocalPool:
+    """A pool with one executor per process, because an executor fails all its tasks when one process dies."""
+
+    def __init__(self, workers: int) -> None:
+        """Start no process until there is a task for it."""
+        self._executors = [_executor() for _ in range(workers)]
+        self._is_busy = False
+
+    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
+        """Yield each task's index and result as it ends; None if its process died. Raises what `work` raises."""
+        waiting = iter(range(len(tasks)))
+        running: dict[Future[Result], tuple[int, int]] = {}
+
+        def feed(worker: int) -> None:
+            if (index := next(waiting, None)) is not None:
+                running[self._submit(worker, work, tasks[index])] = worker, index
+
+        self._is_busy = True
+        for worker in range(len(self._executors)):
+            feed(worker)
+        while running:
+            for future in wait(running, return_when=FIRST_COMPLETED).done:
+                worker, index = running.pop(future)
+                result = None if isinstance(future.exception(), BrokenProcessPool) else future.result()
+                feed(worker)
+                yield index, result
+        self._is_busy = False
+
+    def close(self) -> None:
+        """End the processes and the tasks that they are running."""
+        for executor in self._executors:
+            executor.shutdown(kill_workers=self._is_busy)
+
+    def _submit(self, worker: int, work: Callable[[Task], Result], task: Task) -> Future[Result]:
+        future: Future[Result]
+        try:
+            future = self._executors[worker].submit(work, task)
+        except BrokenProcessPool:
+            self._executors[worker].shutdown()
+            self._executors[worker] = _executor()
+            future = self._executors[worker].submit(work, task)
+        return future
+
+
+def _executor() -> ProcessPoolExecutor:
+    # Unlike multiprocessing, loky does not run the caller's script again in each worker.
+    return ProcessPoolExecutor(1, initializer=_follow, initargs=(os.getpid(),))
+
+
+def _follow(parent: int) -> None:
+    """Leave Ctrl-C to the parent process, and exit if it is killed."""
+
+    def watch() -> None:
+        while os.getppid() == parent:
+            time.sleep(ORPHAN_CHECK_S)
+        os._exit(1)
+
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    threading.Thread(target=watch, daemon=True).start()

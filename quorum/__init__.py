@@ -16,6 +16,7 @@ _MODULES = {
     "Table": "quorum.research.table",
     "compare": "quorum.research.comparison",
     "features": "quorum.research.features",
+    "luck": "quorum.research.comparison",
     "replay": "quorum.research.backtest",
     "sweep": "quorum.research.backtest",
     "model": "quorum.strategies.model.define",
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from quorum.research.comparison import Comparison as Comparison
     from quorum.research.comparison import Sweep as Sweep
     from quorum.research.comparison import compare as compare
+    from quorum.research.comparison import luck as luck
     from quorum.research.features import features as features
     from quorum.research.run import Run as Run
     from quorum.research.table import Table as Table

@@ -110,10 +110,10 @@ def sweep(
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
-    outcomes = run_sweep(data, path, settings, sources, folder, workers)
+    outcomes, verdict = run_sweep(data, path, settings, sources, folder, workers)
     if len(outcomes) < len(settings):
         raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {folder / TABLE}")
-    swept = Sweep(folder, outcomes)
+    swept = Sweep(folder, outcomes, verdict)
     _warn(swept.caveats)
     return swept
 

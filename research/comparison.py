@@ -10,6 +10,8 @@ from typing import Any
 import pyarrow as pa
 from msgspec.structs import astuple
 
+from quorum.experiments.luck.choice import NO_RESULT, read_choice
+from quorum.experiments.luck.verdict import Verdict
 from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 from quorum.replay.measures.metrics import CURVE_METRICS
 from quorum.replay.report.compare import Finished
@@ -30,6 +32,14 @@ _METRICS = pa.schema({"metric": TEXT, "a": AMOUNT, "b": AMOUNT, "difference": AM
 def compare(a: Run | Location, b: Run | Location) -> Comparison:
     """Compare two runs, or the folders of two. Raises ArchiveError if a folder has no finished run."""
     return Comparison(*(run if isinstance(run, Run) else Run(run) for run in (a, b)))
+
+
+def luck(result: Run | Sweep | Location, *, other_trials: int = 0) -> Verdict:
+    """Judge a run, or the best row of a sweep or an experiment, against all trials made on its data so far.
+
+    `other_trials` are backtests that the log lacks. Raises ArchiveError if the folder has no daily returns.
+    """
+    return read_choice(result.folder if isinstance(result, Run | Sweep) else Path(result)).verdict(other_trials)
 
 
 class Comparison(Displayed):
@@ -60,12 +70,14 @@ class Sweep(Displayed):
     """The results of `quorum.sweep`.
 
     Attributes:
-        folder: Where sweep.csv and sweep.html are.
+        folder: Where sweep.csv, sweep.html and daily_returns.parquet are.
+        verdict: Whether the best row is more than luck: its `sentence`, `finding` and `figures`.
         results: One row per combination, the best first. Failed ones are last and have no figures.
         caveats: Failures, runs that did not trade to the end, and settings that changed nothing.
     """
 
-    def __init__(self, folder: Path, outcomes: Sequence[Outcome]) -> None:
+    def __init__(self, folder: Path, outcomes: Sequence[Outcome], verdict: Verdict = NO_RESULT) -> None:
+        self.verdict = verdict
         self._outcomes = outcomes
         self.folder = folder.absolute()
         self.results = _results([*ranked(outcomes), *(outcome for outcome in outcomes if outcome.failure)])
@@ -84,8 +96,7 @@ class Sweep(Displayed):
         return sweep_chart([outcome for outcome in self._outcomes if not outcome.failure])
 
     def _parts(self) -> Sequence[str | Table]:
-        luck = "The best of many settings is partly luck: test it on another period."
-        return f"{HOW_RANKED} {luck}", *self.caveats, self.results
+        return self.verdict.sentence, *self.verdict.caveats, HOW_RANKED, *self.caveats, self.results
 
 
 def _results(outcomes: Sequence[Outcome]) -> Table:

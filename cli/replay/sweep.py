@@ -18,6 +18,7 @@ from quorum.schemas.errors import BookError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from quorum.experiments.luck.verdict import Verdict
     from quorum.replay.sweep import Build, Outcome, Scalar, Setting, Sources
 
 INTERRUPTED = 130
@@ -50,15 +51,16 @@ def sweep(
         typer.Option(help="Folder of recorded model calls. Missing answers are asked once, for all settings."),
     ] = None,
     out: Annotated[
-        Path | None, typer.Option(help="Folder for sweep.csv and sweep.html. Default: runs/BOOK-sweep.")
+        Path | None,
+        typer.Option(help="Folder for the table, the page and the daily returns. Default: runs/BOOK-sweep."),
     ] = None,
     workers: Annotated[int, typer.Option(min=1, help="Number of processes; each loads the archive into memory.")] = 2,
 ) -> None:
     """Replay a book under many settings, and compare the results.
 
     Runs every combination. Each row equals the result of `quorum replay` with those settings, but the archive is
-    decoded once per process, and identical questions are asked once. Ctrl-C keeps the finished rows. The best of many
-    settings is partly luck: confirm it on another period.
+    decoded once per process, and identical questions are asked once. Ctrl-C keeps the finished rows. The first
+    sentence says whether the best row is more than luck; `quorum luck` prints the figures behind it.
 
     Example: quorum sweep examples/btc.yaml --vary risk.order_pct=5:50:5 --vary strategy.stop_atr=2,3,4
     """
@@ -78,8 +80,8 @@ def sweep(
         cassette=cassette,
     )
     folder = out or Path("runs") / f"{book.stem}-sweep"
-    outcomes = run_sweep(data, book, settings, sources, folder, workers)
-    _print(outcomes)
+    outcomes, verdict = run_sweep(data, book, settings, sources, folder, workers)
+    _print(outcomes, verdict)
     sys.stdout.write(f"{folder / PAGE}\n")
     if len(outcomes) < len(settings):
         sys.stderr.write(f"quorum: interrupted; {len(outcomes)} of {len(settings)} settings are complete\n")
@@ -88,16 +90,19 @@ def sweep(
 
 def run_sweep(
     data: dict[str, Any], path: Path, settings: Sequence[Setting], sources: Sources, folder: Path, workers: int
-) -> list[Outcome]:
-    """Run a sweep with a progress bar and write its folder. After Ctrl-C, return only the finished outcomes.
+) -> tuple[list[Outcome], Verdict]:
+    """Run a sweep with a progress bar, log its trials, judge its best row and write its folder.
 
-    `data` are the book's settings as the file `path` would contain them.
+    `data` are the book's settings as the file `path` would contain them. After Ctrl-C, only finished outcomes count.
     """
     from quorum.cli.book.files import build_book
     from quorum.cli.console import Bar
+    from quorum.experiments.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep
+    from quorum.experiments.luck.explain import LIMITS, explained
     from quorum.replay.newfolder import NewFolder
-    from quorum.replay.report.sweep import write_sweep_page, write_table
+    from quorum.replay.report.sweep import Conclusion, write_sweep_page, write_table
     from quorum.replay.sweep import sweep as outcomes_of
+    from quorum.replay.trials import record_trials
 
     build = partial(build_book, path=path)
     book = build(data)
@@ -111,11 +116,17 @@ def run_sweep(
         for outcome in running:
             outcomes.append(outcome)
             bar.update(task, advance=1)
-    with NewFolder(folder, (TABLE, PAGE)) as new:
+    record_trials(outcome.trial for outcome in outcomes)
+    choice = choice_of_sweep(book, outcomes)
+    verdict = choice.verdict() if choice else NO_RESULT
+    conclusion = Conclusion(verdict.sentence, verdict.caveats, list(explained(verdict)), LIMITS)
+    with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN)) as new:
+        if choice:
+            choice.write(new.path)
         write_table(outcomes, new.path / TABLE)
-        write_sweep_page(book, outcomes, new.path / PAGE)
+        write_sweep_page(book, outcomes, conclusion, new.path / PAGE)
         new.publish()
-    return outcomes
+    return outcomes, verdict
 
 
 def _ask(data: dict[str, Any], settings: Sequence[Setting], sources: Sources, build: Build) -> None:
@@ -147,8 +158,8 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
     return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
 
 
-def _print(outcomes: Sequence[Outcome]) -> None:
-    """Print the best settings, the settings without effect, and the failures."""
+def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
+    """Print the verdict, the best settings, the settings without effect, and the failures."""
     from rich.box import SIMPLE
     from rich.table import Table
 
@@ -167,10 +178,11 @@ def _print(outcomes: Sequence[Outcome]) -> None:
     for outcome in best:
         table.add_row(*_row(outcome.setting, outcome))
     console = Console()
+    console.print(verdict.sentence, style="bold", highlight=False, soft_wrap=True)
     console.print(table)
     if not all(outcome.traded_to_the_end for outcome in best):
         console.print(HOW_RANKED, highlight=False, soft_wrap=True)
-    for sentence in sweep_caveats(outcomes):
+    for sentence in (*verdict.caveats, *sweep_caveats(outcomes)):
         console.print(sentence, style="bold yellow", highlight=False, soft_wrap=True)
     for failure in sorted({outcome.failure for outcome in outcomes if outcome.failure}):
         console.print(f"failed: {failure}", highlight=False)

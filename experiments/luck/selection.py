@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import combinations
 from math import log, sqrt
 from typing import Literal
@@ -42,11 +43,9 @@ def superior_predictive_ability(gains: Floats) -> float:
     Trials that are clearly worse keep their negative mean in the bootstrap, so they cannot hide a good one.
     """
     rows = len(gains)
-    drawn = stationary_indices(rows) + rows * np.arange(SAMPLES)[:, None]
-    weights = (np.bincount(drawn.ravel(), minlength=drawn.size).reshape(drawn.shape) - 1) / rows
     observed, simulated = 0.0, np.zeros(SAMPLES)
     for columns in _varying(gains):
-        errors = weights @ columns
+        errors = _resampling(rows) @ columns
         scale = errors.std(axis=0)
         t = columns.mean(axis=0) / scale
         kept = np.where(t < -sqrt(2 * log(log(rows))), t, 0)
@@ -59,12 +58,23 @@ def independent_trials(returns: Floats) -> float:
 
     It draws normal scores with the trials' correlations, and matches the 90th percentile of their maximum.
     """
-    draws = np.random.default_rng(0).standard_normal((SAMPLES, len(returns)))
     best = np.zeros(SAMPLES)
     for columns in _varying(returns):
-        scores = draws @ (columns - columns.mean(axis=0))
+        scores = _normal_draws(len(returns)) @ (columns - columns.mean(axis=0))
         best = np.maximum(best, (scores / scores.std(axis=0)).max(axis=1))
     return float(np.clip(log(0.9) / log(NORMAL.cdf(float(np.quantile(best, 0.9)))), 1, returns.shape[1]))
+
+
+@lru_cache(maxsize=1)
+def _resampling(rows: int) -> Floats:
+    """Return the weights that turn a series into the deviations of its resampled means from its own."""
+    drawn = stationary_indices(rows) + rows * np.arange(SAMPLES)[:, None]
+    return (np.bincount(drawn.ravel(), minlength=drawn.size).reshape(drawn.shape) - 1) / rows
+
+
+@lru_cache(maxsize=1)
+def _normal_draws(rows: int) -> Floats:
+    return np.random.default_rng(0).standard_normal((SAMPLES, rows))
 
 
 def _varying(returns: Floats) -> Iterator[Floats]:

@@ -58,6 +58,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     trials: int
     figures: Figures | None = None
     """None if the data are too few for statistics."""
+    caveats: tuple[str, ...] = ()
+    """What else to know about the judged run."""
 
 
 def judge(

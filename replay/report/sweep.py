@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from itertools import product
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, NamedTuple
 
 from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 from quorum.replay.measures.metrics import CURVE_METRICS
@@ -35,6 +35,16 @@ Trace = dict[str, Any]
 Layout = dict[str, Any]
 
 
+class Conclusion(NamedTuple):
+    """Whether the best row is more than luck, in words."""
+
+    sentence: str
+    caveats: Sequence[str] = ()
+    figures: Sequence[tuple[str, str, str]] = ()
+    """Name, value and meaning."""
+    limits: str = ""
+
+
 def write_table(outcomes: Sequence[Outcome], path: Path) -> None:
     """Write one row per setting: its values, figures and measures. A measure without a value is empty."""
     places = list(outcomes[0].setting) if outcomes else []
@@ -49,7 +59,7 @@ def write_table(outcomes: Sequence[Outcome], path: Path) -> None:
             table.writerow([*outcome.setting.values(), *figures, *measured, *stopped, outcome.failure])
 
 
-def write_sweep_page(book: Book, outcomes: Sequence[Outcome], path: Path) -> None:
+def write_sweep_page(book: Book, outcomes: Sequence[Outcome], conclusion: Conclusion, path: Path) -> None:
     """Write the page with the settings and their results. Failed settings are counted and left out."""
     done = ranked(outcomes)
     context = {
@@ -61,7 +71,8 @@ def write_sweep_page(book: Book, outcomes: Sequence[Outcome], path: Path) -> Non
         "rows": done[:MAX_ROWS],
         "largest": max((abs(_return(outcome)) for outcome in done[:MAX_ROWS]), default=0) or 1,
         "stopped": sum(not outcome.traded_to_the_end for outcome in done),
-        "sweep_caveats": list(sweep_caveats(outcomes)),
+        "sweep_caveats": [*conclusion.caveats, *sweep_caveats(outcomes)],
+        "conclusion": conclusion,
         "how_ranked": HOW_RANKED,
         "mark": STOPPED,
     }

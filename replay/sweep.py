@@ -220,10 +220,7 @@ class SharedData:
         self._run = sources.verdicts
         self._loaded: dict[bytes, RecordedAnswers | None] = {}
         self._answers: dict[bytes, dict[tuple[str, str], Verdict]] = {}
-        sampler = PriceSampler(book)
-        for frame, rows in zip(self._frames, accumulate(map(len, self._frames)), strict=True):
-            sampler.process(frame, rows)
-        self._prices = sampler.prices()
+        self._sampled: dict[tuple[int, int], Prices] = {}
         days = [np.unique((frame.observed_at - 1) // NS_PER_DAY) for frame in self._frames]
         self._priced = Priced(
             days=np.unique(np.concatenate(days)) if days else np.empty(0, np.int64),
@@ -245,7 +242,17 @@ class SharedData:
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
         closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))
-        return log.outcome(setting, book, self._priced, closes, self._prices)
+        return log.outcome(setting, book, self._priced, closes, self._prices(book))
+
+    def _prices(self, book: Book) -> Prices:
+        """Return the prices at a book's marks."""
+        key = book.mark_every_min, book.features.bar_s
+        if key not in self._sampled:
+            sampler = PriceSampler(book)
+            for frame, rows in zip(self._frames, accumulate(map(len, self._frames)), strict=True):
+                sampler.process(frame, rows)
+            self._sampled[key] = sampler.prices()
+        return self._sampled[key]
 
     def _recorded_answers(self, book: Book) -> RecordedAnswers | None:
         """Return the recorded questions. They are read once for all books that they apply to."""

@@ -79,8 +79,8 @@ def write_report(results: Results, path: Path) -> None:
     write_page("report", path, drawn, context)
 
 
-def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any]) -> None:
-    """Write a page from the template `name`.html and the script `name`.js. It works offline and draws `chart`."""
+def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any], script_of: str = "") -> None:
+    """Write a page from `name`.html and `name`.js, or another page's script. It works offline and draws `chart`."""
     environment = Environment(
         loader=PackageLoader("quorum.replay.report", "templates"),
         bytecode_cache=CompiledTemplates(TEMPLATES / "__pycache__"),
@@ -91,7 +91,7 @@ def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, 
     )
     environment.filters |= {filter_: getattr(formats, filter_) for filter_ in _FILTERS}
     environment.tests |= {test: _is_part(part) for test, part in _PARTS.items()}
-    plotly, script = _plotly(), _asset(f"{name}.js")
+    plotly, script = _plotly(), _asset(f"{script_of or name}.js")
     page = environment.get_template(f"{name}.html").render(
         **context,
         policy=_policy(plotly, script.encode()),

@@ -1,0 +1,116 @@
+"""Time one experiment on one process, on two, and on a local Ray cluster: `python -m benchmarks.experiment`.
+
+The cluster has two nodes of one core each, on the loopback interface. In the last run, one node is killed. Each time
+covers the whole command, its start included. Exits 1 unless all runs write the same files, byte for byte.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from benchmarks.market import write_market
+from benchmarks.quorum_ema import archived
+from benchmarks.sweep import BOOK
+from quorum.experiments.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
+from quorum.experiments.matrix.store import FILE
+
+STOPS = (15, 20, 25, 30, 40)
+UNDER_WAY_BYTES = 150_000
+"""Size of the store's write-ahead log after about ten rows."""
+PRIVATE = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
+"""Despite its name, the second keeps Ray on the loopback interface on Linux too."""
+
+
+def write_matrix(folder: Path, backtests: int, days: int) -> Path:
+    """Write a market, a book and a matrix, and return the matrix's path."""
+    write_market(folder / "market.parquet", days * 24 * 60, seed=1)
+    (folder / "book.yaml").write_text(json.dumps(BOOK | {"archive": str(archived(folder / "market.parquet"))}))
+    sizes = [1 + n / 10 for n in range(backtests // len(STOPS))]
+    matrix = {"books": ["book.yaml"], "parameters": {"risk.order_pct": sizes, "strategy.stop_atr": STOPS}}
+    (folder / "matrix.yaml").write_text(json.dumps(matrix))
+    return folder / "matrix.yaml"
+
+
+def is_under_way(out: Path) -> bool:
+    """Return whether a running experiment has stored some rows. The store itself is locked."""
+    log = out / f"{FILE}-wal"
+    return log.exists() and log.stat().st_size > UNDER_WAY_BYTES
+
+
+def timed(matrix: Path, option: str, disturb: Callable[[], None] | None = None) -> tuple[float, list[bytes]]:
+    """Run the experiment in a new folder, and return the seconds and its files. Call `disturb` once it is under way."""
+    with TemporaryDirectory(dir=matrix.parent) as folder:
+        out, began = Path(folder), time.perf_counter()
+        command = [sys.executable, "-m", "quorum.cli", "experiment", "run", str(matrix), "--out", folder, option]
+        environment = os.environ | {"QUORUM_TRIAL_LOG": str(out / "trials")}
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:  # noqa: S603
+            while disturb and process.poll() is None:
+                if is_under_way(out):
+                    disturb()
+                    disturb = None
+                time.sleep(0.01)
+            printed, _ = process.communicate()
+        if process.returncode or disturb:
+            raise SystemExit(f"experiment: {option} failed, or ended before a node could be killed\n{printed}")
+        return time.perf_counter() - began, [(out / name).read_bytes() for name in (RESULTS, RETURNS, SUMMARY, PAGE)]
+
+
+@contextmanager
+def two_nodes() -> Iterator[tuple[str, Callable[[], None]]]:
+    """Start a cluster, and yield its address and a function that kills its second node."""
+    os.environ.update(PRIVATE)
+    from ray import cluster_utils  # noqa: PLC0415 - it reads the environment on import
+
+    cluster: Any = cluster_utils.Cluster()
+    node = {"num_cpus": 1, "node_ip_address": "127.0.0.1", "object_store_memory": 100 << 20}
+    with TemporaryDirectory(prefix="ray", dir="/tmp") as folder:  # paths of sockets must be short
+        try:
+            cluster.add_node(**node, include_dashboard=False, temp_dir=folder)
+            second = cluster.add_node(**node)
+            yield cluster.address, lambda: cluster.remove_node(second, allow_graceful=False)
+        finally:
+            cluster.shutdown()
+
+
+def runs(matrix: Path, *, is_quick: bool) -> Iterator[tuple[str, float, list[bytes]]]:
+    """Yield the name, seconds and files of each run."""
+    yield "one process", *timed(matrix, "--workers=1")
+    if not is_quick:
+        yield "two processes", *timed(matrix, "--workers=2")
+    with two_nodes() as (address, kill):
+        if not is_quick:
+            yield "Ray, two nodes", *timed(matrix, f"--ray={address}")
+        yield "Ray, one node killed", *timed(matrix, f"--ray={address}", kill)
+
+
+def main() -> None:
+    """Measure, and print one line per run."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--backtests", type=int, default=1000)
+    parser.add_argument("--days", type=int, default=60, help="days of one-minute bars in each backtest")
+    parser.add_argument("--quick", action="store_true", help="only the first and the last run")
+    arguments = parser.parse_args()
+    with TemporaryDirectory(prefix="quorum-experiment-") as folder, TemporaryDirectory() as warm:
+        if not arguments.quick:  # compiling the kernels would flatter the speed-up
+            timed(write_matrix(Path(warm), len(STOPS), 5), "--workers=1")
+        matrix, first = write_matrix(Path(folder), arguments.backtests, arguments.days), None
+        for name, seconds, files in runs(matrix, is_quick=arguments.quick):
+            first = first or (seconds, files)
+            if files != first[1]:
+                raise SystemExit(f"experiment: the results of '{name}' differ from those of one process")
+            sys.stdout.write(f"{name:22}{seconds:7.1f} s  speed-up {first[0] / seconds:.2f}  identical\n")
+            sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,59 @@
+"""Reads a MATRIX.yaml and the books that it names."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from typing import get_args
+
+import msgspec
+
+from quorum.cli.book.files import archive_of, build_book, read_settings
+from quorum.cli.replay.sweep import parse_vary
+from quorum.cli.span import parse_span
+from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.store.protocol import place_of
+from quorum.experiments.matrix.plan import BookFile, Plan, Window
+from quorum.experiments.matrix.spec import Matrix, RankBy
+from quorum.replay.sweep import settings_of
+from quorum.schemas.errors import BookError
+
+
+def load_plan(path: Path) -> Plan:
+    """Read a matrix. Raises BookError with the file and the reason."""
+    try:
+        matrix = msgspec.convert(read_yaml(path), Matrix)
+        periods = _periods(matrix)
+        varied = {
+            name: parse_vary(f"{name}={values}")[1] if isinstance(values, str) else values
+            for name, values in matrix.parameters.items()
+        }
+        settings = settings_of(varied)
+    except (UnfitFileError, msgspec.ValidationError, BookError) as error:
+        reason = str(error).replace(" - at `$.", ", at `").replace("--vary", "parameter")
+        hint = f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/experiments.md"
+        raise BookError(f"{path}: {reason}; {hint}") from None
+    books, calendars = {}, set()
+    for name in matrix.books:
+        file = path.parent / name
+        data = read_settings(file)
+        book = build_book(data, file)
+        archive = place_of(matrix.archive) if matrix.archive else archive_of(book, file.absolute(), None)
+        if isinstance(archive, Path):  # workers may run in another folder
+            archive = (path.parent / archive).resolve()
+        books[name] = BookFile(data, partial(build_book, path=file), archive)
+        calendars.add(book.periods_per_year)
+    if len(calendars) > 1:
+        raise BookError(
+            f"{path}: its books differ in periods_per_year, so their days cannot be compared; use one value"
+        )
+    return Plan(path.stem, matrix, books, settings, periods, calendars.pop())
+
+
+def _periods(matrix: Matrix) -> tuple[Window, ...]:
+    spans = (parse_span(period.start, period.end, ("from", "to")) for period in matrix.periods)
+    periods = sorted(spans, key=lambda span: span[0] or 0)
+    if any(end is None or start is None or start < end for (_, end), (start, _) in pairwise(periods)):
+        raise BookError("periods overlap, so some days would count twice; end each before the next begins")
+    return tuple(periods)

@@ -1,0 +1,112 @@
+"""An experiment from start to end.
+
+1. Rank the candidates on the whole period. The winner is what one would trade next; its figures flatter it.
+2. For each split, rank again from scratch on its training windows alone.
+3. Trade each split's winner on its test windows. Chained into paths, these say what such choosing is worth.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from quorum.experiments.matrix.asking import asks, questions
+from quorum.experiments.matrix.folds import Folds, Holdout
+from quorum.experiments.matrix.plan import Candidate, Plan, Window, drawn
+from quorum.experiments.matrix.runner import Runner
+from quorum.experiments.matrix.scoring import Score, ranked, score, winner
+from quorum.experiments.matrix.worker import failure
+from quorum.replay.cassette.find import Estimate, Span, estimate
+from quorum.replay.sweep import Outcome
+from quorum.replay.trials import record_trials
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+
+
+class Findings(NamedTuple):
+    """What an experiment found."""
+
+    ranking: list[Score]
+    training: list[list[Score]]
+    """The ranking of each split."""
+    tested: dict[Holdout, list[Outcome]]
+    """One outcome for each seed and sample."""
+
+
+def count_rows(plan: Plan, folds: Folds) -> int:
+    """Return the number of rows that an experiment will ask for, at most."""
+    matrix = plan.matrix
+    candidates = len(plan.candidates()) * (matrix.search.trials if matrix.search else 1)
+    windows = len(plan.periods) + sum(map(len, folds.training))
+    return (candidates * windows + sum(map(len, folds.paths))) * matrix.seeds * matrix.samples
+
+
+def run_experiment(runner: Runner, folds: Folds) -> Findings:
+    """Run all backtests, and log the candidates as trials."""
+    plan = runner.plan
+    selections = [plan.periods, *folds.training]
+    ranking, *training = (
+        ranked(_score(runner, candidate, windows) for candidate in dict.fromkeys(tried))
+        for windows, tried in zip(selections, _try_candidates(runner, selections), strict=True)
+    )
+    record_trials(runner.outcomes[row].trial for one in ranking for row in plan.repeats(one.candidate, plan.periods)[0])
+    holdouts = [holdout for path in folds.paths for holdout in path]
+    rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
+    runner.run([row for each in rows.values() for row in each])
+    tested = {h: [_unchosen(h, training[h.split])] * plan.matrix.seeds * plan.matrix.samples for h in holdouts}
+    return Findings(ranking, training, tested | {h: [runner.outcomes[row] for row in rows[h]] for h in rows})
+
+
+def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Candidate]]:
+    """Run candidates on each set of windows, and return them. Searches advance together, to keep all workers busy."""
+    plan, listed = runner.plan, runner.plan.candidates()
+    if plan.matrix.search is None:
+        runner.run([row for windows in selections for candidate in listed for row in plan.rows(candidate, windows)])
+        return [listed] * len(selections)
+    from quorum.experiments.matrix.search import Study  # noqa: PLC0415 - Optuna is an extra
+
+    studies = [(n, Study(plan.matrix.search, base)) for n in range(len(selections)) for base in listed]
+    tried: list[list[Candidate]] = [[] for _ in selections]
+    while batches := [(n, study, batch) for n, study in studies if (batch := study.ask())]:
+        runner.run([row for n, _, batch in batches for one in batch for row in plan.rows(one, selections[n])])
+        for n, study, batch in batches:
+            study.tell(_score(runner, candidate, selections[n]).merit for candidate in batch)
+            tried[n] += batch
+    return tried
+
+
+def _score(runner: Runner, candidate: Candidate, windows: Sequence[Window]) -> Score:
+    plan = runner.plan
+    repeats = [[runner.outcomes[row] for row in repeat] for repeat in plan.repeats(candidate, windows)]
+    return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)
+
+
+def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:
+    """Return the outcome of a split without a winner, which stays in cash."""
+    if not ranking[0].metrics:
+        return failure("all candidates failed in training")
+    return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(holdout.days))
+
+
+def asking_books(plan: Plan) -> Iterator[tuple[Candidate, Book]]:
+    """Yield the listed candidates that ask outside models, with their books."""
+    for candidate in plan.candidates():
+        try:
+            book = plan.book(candidate)
+        except BookError:  # its rows will say why
+            continue
+        if asks(book):
+            yield candidate, book
+
+
+def estimate_costs(plan: Plan, folds: Folds, cassette: Path) -> list[Estimate]:
+    """Price the unanswered questions of the listed candidates, as if each were also tested. No model is asked."""
+    windows = [*plan.periods, *(window for split in folds.training for window in split)]
+    windows += [holdout.window for path in folds.paths for holdout in path]
+    distinct = {}
+    for candidate, listed in asking_books(plan):
+        for row in plan.rows(candidate, windows):
+            book, span = drawn(listed, row.seed, row.sample), Span(plan.books[candidate.book].archive, *row.window)
+            distinct[questions(book, span)] = book, span
+    return [each for book, span in distinct.values() for each in estimate(book, span, cassette, lambda _: None)]

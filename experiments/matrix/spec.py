@@ -1,0 +1,106 @@
+"""These types describe a MATRIX.yaml."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta
+
+from quorum.replay.sweep import Scalar
+from quorum.schemas.book.settings import Amount, Section
+
+Count = Annotated[int, Meta(ge=1, le=100_000)]
+Days = Annotated[int, Meta(ge=0, le=100_000)]
+Values = Annotated[list[Scalar], Meta(min_length=1)]
+RankBy = Literal["sharpe", "sortino", "calmar", "cagr_pct", "total_return_pct", "max_drawdown_pct"]
+
+
+class Period(Section, frozen=True, kw_only=True):
+    """Dates or times in UTC; the end is exclusive. The default is the archive's own start or end."""
+
+    start: str | None = msgspec.field(default=None, name="from")
+    end: str | None = msgspec.field(default=None, name="to")
+
+
+class Range(Section, frozen=True, kw_only=True):
+    """Numbers to search, both ends included. They are whole if both ends are."""
+
+    low: int | float
+    high: int | float
+    log: bool = False
+
+    def __post_init__(self) -> None:
+        """Refuse a range from which nothing can be drawn."""
+        if not (0 if self.log else float("-inf")) < self.low < self.high < float("inf"):
+            raise ValueError("low must be below high, and above 0 with log")
+
+
+class Search(Section, frozen=True, kw_only=True):
+    """Settings that Optuna chooses, by their path in the book."""
+
+    parameters: Annotated[dict[str, Range | Values], Meta(min_length=1)]
+    trials: Count
+    seed: Annotated[int, Meta(ge=0, lt=2**32)] = 0
+
+
+class WalkForward(Section, frozen=True, kw_only=True, tag_field="method", tag="walk_forward"):
+    """Chooses on some days, trades the next ones, and moves on."""
+
+    train_days: Count
+    test_days: Count
+    purge_days: Days = 0
+    anchored: bool = False
+    """Train on all days from the first one."""
+
+
+class CrossValidation(Section, frozen=True, kw_only=True, tag_field="method", tag="cross_validation"):
+    """Cuts the days into groups, and tests on every combination of `test_groups` of them."""
+
+    groups: Annotated[int, Meta(ge=2, le=20)]
+    test_groups: Count = 1
+    purge_days: Days = 1
+    embargo_days: Days = 1
+
+    def __post_init__(self) -> None:
+        """Refuse splits without training days."""
+        if self.test_groups >= self.groups:
+            raise ValueError("test_groups must be fewer than groups")
+
+
+class Matrix(Section, frozen=True, kw_only=True):
+    """An experiment. Paths are relative to its file."""
+
+    books: Annotated[tuple[str, ...], Meta(min_length=1)]
+    archive: str = ""
+    """Replaces the archives of the books."""
+    models: dict[str, dict[str, Any]] = msgspec.field(default_factory=dict)
+    """Named panels of voters, each as the settings that it changes."""
+    parameters: dict[str, Values | str] = msgspec.field(default_factory=dict)
+    """Values by their path in the book: a list, or "FROM:TO:STEP"."""
+    periods: Annotated[tuple[Period, ...], Meta(min_length=1)] = (Period(),)
+    seeds: Count = 1
+    samples: Count = 1
+    search: Search | None = None
+    validation: WalkForward | CrossValidation | None = None
+    rank_by: RankBy = "sharpe"
+    cassette: str = ""
+    """The default is `cassette` in the experiment's folder."""
+    budget_usd: Amount | None = None
+    """Cap on all model calls of the experiment and its resumes. Without it, no hosted model is called."""
+    timeout_s: Count = 3600
+    """Longest time that one backtest may take."""
+
+    def __post_init__(self) -> None:
+        """Refuse axes that contradict each other."""
+        paths = [*self.parameters, *(self.search.parameters if self.search else ())]
+        paths += sorted({path for panel in self.models.values() for path in panel})
+        for names in (paths, self.books):
+            if twice := [name for name in names if names.count(name) > 1]:
+                raise ValueError(f"{twice[0]} is varied twice; remove one")
+        if "archive" in paths:
+            raise ValueError("archive cannot be varied; list one book for each archive")
+        if self.validation and len(self.periods) > 1:
+            raise ValueError("validation splits one period; list only one")
+        if self.budget_usd is not None and (not self.budget_usd.is_finite() or self.budget_usd < 0):
+            raise ValueError("budget_usd must be an amount of 0 or more")

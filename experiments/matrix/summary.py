@@ -1,0 +1,180 @@
+"""Sums up an experiment: the verdict on its winner, the results out of sample, and what could mislead."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from statistics import median
+
+import msgspec
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.agents.frame import Floats
+from quorum.experiments.luck.verdict import Verdict, judge
+from quorum.experiments.matrix.experiment import Findings
+from quorum.experiments.matrix.folds import Folds
+from quorum.experiments.matrix.plan import Window
+from quorum.experiments.matrix.runner import Runner
+from quorum.experiments.matrix.scoring import Metrics, Score, chained, mean_of, winner
+from quorum.experiments.matrix.spec import Matrix
+from quorum.replay.cassette.find import asked_outside
+from quorum.replay.formats import day, number, percent
+from quorum.replay.measures.comparison import sweep_caveats
+from quorum.replay.sweep import Outcome, Setting
+from quorum.replay.trials import count_trials
+
+HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."
+
+
+class Entry(msgspec.Struct, frozen=True):
+    """A candidate and its `Score`."""
+
+    setting: Setting
+    metrics: Metrics
+    spread: tuple[float, float] | None
+    excluded: str
+
+
+class SplitResult(msgspec.Struct, frozen=True):
+    """What a split chose on its training days, and how that did on its test days."""
+
+    train: list[str]
+    test: list[str]
+    chosen: Entry | None
+    out_of_sample: Metrics
+    """Empty if a row failed."""
+
+
+class Summary(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of experiment_summary.json."""
+
+    name: str
+    conclusion: str
+    out_of_sample: str
+    caveats: list[str]
+    verdict: Verdict | None
+    rows: int
+    failures: dict[str, int]
+    """Numbers of failed rows, by reason."""
+    spent_usd: Decimal
+    matrix: Matrix
+    paths: list[Metrics]
+    splits: list[SplitResult]
+    ranking: list[Entry]
+
+
+def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> Summary:
+    """Return the summary of a finished experiment."""
+    plan, verdict = runner.plan, _verdict(runner, found.ranking)
+    paths = [_measured([found.tested[each] for each in path], plan.periods_per_year) for path in folds.paths]
+    splits = []
+    for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
+        best, holdouts = winner(ranking), sorted(each for each in found.tested if each.split == split)
+        metrics = _measured([found.tested[each] for each in holdouts], plan.periods_per_year)
+        tests = [_dates(each.window) for each in holdouts]
+        splits.append(SplitResult(list(map(_dates, windows)), tests, _entry(best) if best else None, metrics))
+    failures = Counter(sorted(outcome.failure for outcome in runner.outcomes.values() if outcome.failure))
+    no_winner = f"No winner: every candidate failed, stopped early, never traded or has no {plan.matrix.rank_by}."
+    return Summary(
+        name=plan.name,
+        conclusion=verdict.sentence if verdict else no_winner,
+        out_of_sample=_out_of_sample(paths),
+        caveats=[*_caveats(runner, found.ranking), *_test_caveats(found)],
+        verdict=verdict,
+        rows=len(runner.outcomes),
+        failures=dict(failures.most_common()),
+        spent_usd=spent_usd,
+        matrix=plan.matrix,
+        paths=paths,
+        splits=splits,
+        ranking=list(map(_entry, found.ranking)),
+    )
+
+
+def as_written(runner: Runner, one: Score) -> list[Outcome]:
+    """Return a candidate's outcomes in each period, with seed 0 and sample 0."""
+    return [runner.outcomes[row] for row in runner.plan.repeats(one.candidate, runner.plan.periods)[0]]
+
+
+def _entry(one: Score) -> Entry:
+    return Entry(one.candidate.setting, one.metrics, one.spread, one.excluded)
+
+
+def _dates(window: Window) -> str:
+    start, end = window
+    return f"{day(start or 0)} to {day((end or 0) - 1)}"
+
+
+def _verdict(runner: Runner, ranking: Sequence[Score]) -> Verdict | None:
+    """Judge the winner on one seed and sample. The mean of several would be smoother than any account."""
+    if winner(ranking) is None:
+        return None
+    runs = [as_written(runner, one) for one in ranking if one.metrics]
+    days = sorted({each for outcome in runs[0] for each in outcome.days})
+    return judge(
+        np.column_stack([_on(days, run) for run in runs]),
+        0,
+        count_trials([outcome.trial for run in runs for outcome in run]),
+        runner.plan.periods_per_year,
+        _on(days, [replace(outcome, returns=outcome.market) for outcome in runs[0]]),
+        trades=sum(outcome.trades for outcome in runs[0]),
+    )
+
+
+def _on(days: Sequence[int], outcomes: Sequence[Outcome]) -> Floats:
+    """Return the daily returns of runs on the given days. Two periods may share a day."""
+    growth: dict[int, float] = {}
+    for outcome in outcomes:
+        for at, change in zip(outcome.days, outcome.returns, strict=True):
+            growth[at] = growth.get(at, 1.0) * (1 + change)
+    return np.array([growth.get(at, 1.0) - 1 for at in days])
+
+
+def _measured(tests: Sequence[Sequence[Outcome]], periods_per_year: int) -> Metrics:
+    """Chain test windows. One that stopped counts with its loss; one that failed leaves the whole unknown."""
+    if any(outcome.failure for test in tests for outcome in test):
+        return {}
+    return mean_of([chained(repeat, periods_per_year) for repeat in zip(*tests, strict=True)])
+
+
+def _out_of_sample(paths: Sequence[Metrics]) -> str:
+    if not paths:
+        return "Nothing was tested out of sample; add `validation` to the matrix."
+    if not all(paths):
+        return "The result out of sample is unknown, because rows failed."
+    returns = [path["total_return_pct"] or 0.0 for path in paths]
+    sharpes = [value for path in paths if (value := path["sharpe"]) is not None]
+    text = f"Out of sample, choosing this way returned {percent(median(returns))}"
+    if len(sharpes) == len(paths):
+        text += f" with a Sharpe ratio of {number(median(sharpes))}"
+    if len(paths) > 1:
+        text += f" (median of {len(paths)} paths, from {percent(min(returns))} to {percent(max(returns))})"
+    return f"{text}."
+
+
+def _caveats(runner: Runner, ranking: Sequence[Score]) -> Iterator[str]:
+    if failed := sum(bool(outcome.failure) for outcome in runner.outcomes.values()):
+        yield f"{failed:,} of {len(runner.outcomes):,} rows failed, and the choice was made without their candidates."
+    runs = [(one.candidate, as_written(runner, one)) for one in ranking if one.metrics]
+    if len({tuple(outcome.days for outcome in run) for _, run in runs}) > 1:
+        yield "The candidates have prices on different days; set `periods` to days that all of them cover."
+    if runner.plan.matrix.samples > 1 and not any(map(asked_outside, runner.books.values())):
+        yield "samples changed nothing: built-in voters always give the same answer."
+    yield from sweep_caveats(
+        [replace(outcome, setting=one.setting | {"periods": n}) for one, run in runs for n, outcome in enumerate(run)]
+    )
+
+
+def _test_caveats(found: Findings) -> Iterator[str]:
+    if empty := [ranking[0] for ranking in found.training if ranking[0].excluded and ranking[0].metrics]:
+        yield (
+            f"{len(empty)} of {len(found.training)} splits had no winner in training (the first candidate"
+            f" {empty[0].excluded}), and stayed in cash."
+        )
+    tests = [outcomes for each, outcomes in found.tested.items() if winner(found.training[each.split])]
+    if stopped := sum(any(outcome.stopped for outcome in test) for test in tests):
+        yield f"The book stopped early in {stopped} of {len(tests)} test windows; each next window starts it again."
+    if idle := sum(not any(outcome.fills or outcome.failure for outcome in test) for test in tests):
+        yield f"Nothing was traded in {idle} of {len(tests)} test windows; indicators warm up again in each."

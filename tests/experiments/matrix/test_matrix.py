@@ -1,0 +1,223 @@
+"""An experiment ranks honestly, reuses only what is unchanged, keeps test days unseen and stays within its cap."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+
+from benchmarks.stubmodel import stub_model
+from quorum.cli.experiments import experiment
+from quorum.experiments.matrix import runner, worker
+from quorum.experiments.matrix.outputs import PAGE, RESULTS, SUMMARY
+from quorum.experiments.matrix.plan import SEEDED
+from quorum.experiments.matrix.store import Store
+from quorum.replay.pool import Result, Task
+from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.replay.archives import BTC, archive, bar
+from tests.replay.cassettes import model
+
+BOOK: dict[str, Any] = {
+    "name": "lab",
+    "archive": "archive",
+    "instruments": [{"id": BTC}],
+    "features": {"ema_fast": 3, "ema_slow": 12},
+    "venue": {"max_volume_pct": None},
+}
+SIZES = {"risk.order_pct": [1, 5]}
+SEARCH = {"trials": 12, "parameters": {"risk.order_pct": {"low": 1.0, "high": 9}, "features.ema_fast": [2, 4, 6]}}
+
+
+class Lab:
+    """A folder with a market and a book, and a pool that runs in this process."""
+
+    def __init__(self, root: Path) -> None:
+        self.root, self.out, self.matrix = root, root / "out", root / "matrix.yaml"
+        self.order, self.replayed = 1, 0
+        self.write_market()
+        self.write_book()
+
+    def write_market(self, mirrored: Sequence[int] = ()) -> None:
+        """Write an hour of bars on each of six days."""
+        shutil.rmtree(self.root / "archive", ignore_errors=True)
+        moves = np.random.default_rng(3).normal(0, 0.1, (6, 60)).cumsum(axis=1).round(2)
+        moves[list(mirrored)] *= -1
+        bars = [bar(BTC, minute, 100 + float(move), day) for (day, minute), move in np.ndenumerate(moves)]
+        archive(self.root / "archive", bars=bars)
+
+    def write_book(self, **changes: object) -> None:
+        (self.root / "book.yaml").write_bytes(msgspec.json.encode(BOOK | changes))
+
+    def command(self, **matrix: object) -> list[str | Path]:
+        self.matrix.write_text(json.dumps({"books": ["book.yaml"], "rank_by": "total_return_pct"} | matrix))
+        return ["experiment", "run", self.matrix, "--out", self.out]
+
+    def summary(self, code: int = 0, **matrix: object) -> dict[str, Any]:
+        self.replayed = 0
+        result = quorum(*self.command(**matrix))
+        assert result.code == code, result
+        return dict(json.loads((self.out / SUMMARY).read_text()))
+
+    def replays(self, **matrix: object) -> int:
+        self.summary(0, **matrix)
+        return self.replayed
+
+    def rows(self) -> list[dict[str, Any]]:
+        return list(pq.ParquetFile(self.out / RESULTS).read().to_pylist())
+
+    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result]]:
+        self.replayed += len(tasks)
+        return ((index, work(tasks[index])) for index in range(len(tasks))[:: self.order])
+
+    def close(self) -> None:
+        pass
+
+
+@pytest.fixture
+def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
+    made = Lab(tmp_path)
+    monkeypatch.setattr(experiment, "_pool", lambda *_: made)
+    return made
+
+
+@pytest.mark.slow
+def test_the_example_runs_and_its_page_starts_with_the_verdict(lab: Lab) -> None:
+    assert quorum("experiment", "run", EXAMPLES / "matrix.yaml", "--out", lab.out).code == 0
+    assert "<h1>Too little data to tell luck from skill" in (lab.out / PAGE).read_text()
+
+
+def test_seeds_are_averaged_and_each_equals_a_replay_with_its_costs(lab: Lab) -> None:
+    (only,) = lab.summary(seeds=3)["ranking"]
+    returns = [row["total_return_pct"] for row in lab.rows()]
+    assert len(set(returns)) == 3
+    assert only["metrics"]["total_return_pct"] == pytest.approx(np.mean(returns), abs=1e-6)
+    row = lab.rows()[2]
+    lab.write_book(venue=BOOK["venue"] | {name: row[name] for name in SEEDED})
+    quorum("replay", lab.root / "book.yaml", "--out", lab.root / "run", "--no-report")
+    assert json.loads((lab.root / "run" / "summary.json").read_text())["end_equity"] == pytest.approx(row["end_equity"])
+
+
+def test_a_row_is_reused_until_its_book_data_or_code_changes(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert [lab.replays(parameters=each) for each in (SIZES, SIZES, {"risk.order_pct": "1:5:2"})] == [2, 0, 1]
+    lab.write_book(cash=5000)
+    assert lab.replays(parameters=SIZES) == 2
+    lab.write_market(mirrored=[4])
+    assert lab.replays(parameters=SIZES) == 2
+    monkeypatch.setattr(runner, "code_digest", lambda: "newer")
+    assert "install the same versions" in str(lab.summary(1, parameters=SIZES)["failures"])
+    monkeypatch.setattr(worker, "code_digest", lambda: "newer")
+    assert lab.replays(parameters=SIZES) == 2
+
+
+def test_an_edited_voter_is_asked_again(lab: Lab) -> None:
+    voter = {"mine": {"kind": "python", "code": "voter.py"}}
+    lab.write_book(models=voter, analysts={"models": ["mine"], "every_min": 1440}, consensus={"agree": 1})
+    for comment, replays in (("", 1), ("", 0), ("# edited\n", 1)):
+        (lab.root / "voter.py").write_text((EXAMPLES / "voter.py").read_text() + comment)
+        assert lab.replays() == replays
+
+
+def test_a_worker_refuses_other_data(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runner, "data_digest", lambda *_: "older")
+    summary = lab.summary(1, validation={"method": "walk_forward", "train_days": 3, "test_days": 3})
+    assert "changed during the experiment" in str(summary["failures"])
+    assert "unknown" in summary["out_of_sample"]
+
+
+def test_an_invalid_candidate_fails_alone(lab: Lab) -> None:
+    summary = lab.summary(1, parameters={"risk.order_pct": ["<i>much", 5]})
+    assert [one["excluded"] for one in summary["ranking"]] == ["", "failed"]
+    assert "<i>much" not in (lab.out / PAGE).read_text()
+
+
+@pytest.mark.parametrize("metric", ["total_return_pct", "max_drawdown_pct"])
+def test_a_book_that_loses_less_because_it_stopped_does_not_win(lab: Lab, metric: str) -> None:
+    varied = {"breakers.max_drawdown_pct": [0.02, 50], "risk.order_pct": [10, 5]}
+    best, _, stopped, _ = lab.summary(parameters=varied, rank_by=metric)["ranking"]
+    assert list(best["setting"].values()) == ["book.yaml", 50, 5]
+    assert stopped["excluded"].startswith("stopped on")
+    assert abs(stopped["metrics"][metric]) < abs(best["metrics"][metric])
+
+
+def test_a_search_depends_on_its_seed_but_not_on_the_order_in_which_rows_end(lab: Lab) -> None:
+    first = lab.summary(search=SEARCH)
+    assert lab.replays(search=SEARCH) == 0
+    lab.order, lab.out = -1, lab.root / "backwards"
+    assert lab.summary(search=SEARCH) == first
+    assert lab.summary(search=SEARCH | {"seed": 1})["ranking"] != first["ranking"]
+
+
+def test_other_prices_on_test_and_embargo_days_change_nothing_in_training(lab: Lab) -> None:
+    how, seen = {"method": "cross_validation", "groups": 3, "purge_days": 0, "embargo_days": 1}, []
+    for mirrored in ((), (2, 3, 4)):
+        lab.write_market(mirrored)
+        split = lab.summary(search=SEARCH, validation=how)["splits"][1]
+        tried = [(row["risk.order_pct"], row["end_equity"]) for row in lab.rows() if 1 in row["trains_splits"]]
+        seen.append((tried, split["chosen"], split["out_of_sample"]))
+    assert len(seen[0][0]) == 2 * 12
+    assert [before == after for before, after in zip(*seen, strict=True)] == [True, True, False]
+
+
+def test_a_walk_forward_compounds_its_test_windows(lab: Lab) -> None:
+    summary = lab.summary(parameters=SIZES, validation={"method": "walk_forward", "train_days": 2, "test_days": 2})
+    first, second = (row["end_equity"] / 100_000 for row in lab.rows() if row["tests_splits"])
+    assert summary["paths"][0]["total_return_pct"] == pytest.approx(100 * (first * second - 1), abs=1e-6)
+
+
+def test_two_of_six_groups_give_five_paths_that_stay_in_cash_without_a_winner(lab: Lab) -> None:
+    how = {"method": "cross_validation", "groups": 6, "test_groups": 2, "purge_days": 0, "embargo_days": 0}
+    summary = lab.summary(validation=how, rank_by="sharpe")
+    assert [path["total_return_pct"] for path in summary["paths"]] == [0] * 5
+    assert "15 of 15 splits had no winner" in str(summary["caveats"])
+
+
+@pytest.mark.slow
+def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
+    with stub_model() as stub:
+        asked = {"models": ["one"], "every_min": 60}
+        lab.write_book(models={"one": model(stub)}, analysts=asked, consensus={"agree": 1})
+        assert "will likely cost $" in refusal(*lab.command())
+        assert stub.calls == 0
+        once = Decimal(lab.summary(budget_usd=5, parameters=SIZES, seeds=2)["spent_usd"])
+        calls, cap = stub.calls, once * 7
+        for _ in range(2):
+            summary = lab.summary(1, budget_usd=str(cap), samples=8)
+            billed = Decimal(stub.prompt_tokens * 2 + stub.reply_tokens * 10) / 1_000_000
+            assert 2 * once < billed == Decimal(summary["spent_usd"]) <= cap
+            assert "over budget" in str(summary["failures"])
+        assert "keep that cassette" in refusal(*lab.command(budget_usd=5, cassette="fresh"))
+        assert 0 < lab.replays(budget_usd=5, samples=8) < 7
+        assert stub.calls == 8 * calls
+        shutil.rmtree(lab.out / "cassette")
+        assert lab.replays(budget_usd=5) == 1
+
+
+def test_only_one_process_runs_an_experiment(lab: Lab) -> None:
+    lab.summary()
+    with closing(Store(lab.out)):
+        assert "another process" in refusal(*lab.command())
+
+
+@pytest.mark.parametrize(
+    ("matrix", "reason"),
+    [
+        ({"seed": 2}, "unknown field `seed`"),
+        ({"rank_by": "end_equity"}, "use one of sharpe"),
+        ({"parameters": {"risk.order_pc": [1]}}, "did you mean order_pct"),
+        ({"parameters": SIZES, "search": SEARCH}, "varied twice"),
+        ({"periods": [{"to": "2024-02-01"}, {"from": "2024-01-01"}]}, "overlap"),
+        ({"validation": {"method": "walk_forward", "train_days": 9, "test_days": 1}}, "none is left"),
+        ({"seeds": 1000, "samples": 1000}, "exceed the limit"),
+    ],
+)
+def test_a_bad_matrix_is_refused(lab: Lab, matrix: dict[str, object], reason: str) -> None:
+    assert reason in refusal(*lab.command(**matrix))

@@ -1,0 +1,55 @@
+"""An experiment survives the death of a worker, of a Ray node and of its own process."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from benchmarks.experiment import is_under_way, write_matrix
+from quorum.experiments.matrix import worker
+from quorum.experiments.matrix.outputs import RESULTS
+from quorum.replay.pool import LocalPool
+from quorum.replay.sweep import Sources
+from tests.cli.commands import ROOT, quorum
+from tests.patience import wait_for
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_task_that_kills_its_process_or_hangs_affects_no_other() -> None:
+    def work(task: str) -> str:
+        if task == "crash":
+            os.kill(os.getpid(), signal.SIGKILL)
+        if task == "hang":
+            with patch.object(worker, "code_digest", threading.Event().wait):
+                worker.backtest(worker.Job(b"", Sources(archive=""), "", "", timeout_s=1))
+        return task
+
+    with closing(LocalPool(2)) as pool:
+        assert dict(pool.run(work, ["crash", "hang", "a", "b"])) == {0: None, 1: None, 2: "a", 3: "b"}
+
+
+def test_a_killed_experiment_leaves_no_workers_and_resumes_to_the_same_results(tmp_path: Path) -> None:
+    command, out = ["experiment", "run", str(write_matrix(tmp_path, 150, 6)), "--workers=1", "--out"], tmp_path / "out"
+    with subprocess.Popen([sys.executable, "-m", "quorum.cli", *command, out], stderr=subprocess.PIPE) as process:
+        wait_for(lambda: is_under_way(out))
+        process.kill()
+        process.communicate()  # returns once every process that shares the pipe has ended
+    assert 0 < int(re.findall(r"(\d+) replayed now", quorum(*command, out).out)[0]) < 145
+    assert quorum(*command, tmp_path / "whole").code == 0
+    assert (out / RESULTS).read_bytes() == (tmp_path / "whole" / RESULTS).read_bytes()
+
+
+def test_a_ray_cluster_that_loses_a_node_gives_the_results_of_one_process() -> None:
+    command = [sys.executable, "-m", "benchmarks.experiment", "--quick", "--backtests=100", "--days=6"]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert re.search("one node killed.*identical", result.stdout), result.stderr

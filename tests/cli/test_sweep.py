@@ -18,6 +18,7 @@ def test_a_sweep_writes_a_table_and_a_page_with_every_setting(tmp_path: Path) ->
     varied = ("--vary", "risk.order_pct=5:15:5", "--vary", "strategy.mode=consensus,advisory")
     result = quorum("sweep", EXAMPLES / "btc.yaml", *varied, *DAY, "--out", tmp_path, "--workers", "1")
     assert result.code == 0, result.err
+    assert result.out.startswith("Too little data to tell luck from skill")
     assert result.out.endswith(f"{tmp_path / 'sweep.html'}\n")
     with (tmp_path / "sweep.csv").open(encoding="utf-8") as file:
         rows = list(csv.DictReader(file))

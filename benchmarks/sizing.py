@@ -51,7 +51,7 @@ def main() -> None:
         raise SystemExit(f"sizing: {minutes} is missing")
     with TemporaryDirectory(prefix="quorum-sizing-") as folder:
         bars, archive = f"{folder}/bars.csv", f"{folder}/archive"
-        duckdb.sql(HOURLY, params=[str(minutes)]).write_csv(bars)
+        duckdb.execute(f"copy ({HOURLY}) to '{bars}'", [str(minutes)])
         app(["import", "bars", bars, "--instrument", "BTC/USD@bitfinex", "--into", archive], standalone_mode=False)
         print("| method | return | volatility | drawdown | stops | median loss at a stop | worst |")
         for method, risk in METHODS.items():

@@ -81,8 +81,10 @@ def schema_of(event: type[Event], docs: Docs) -> Schema:
     return schema
 
 
-def _parts(event: type[Event]) -> tuple[type[Record], ...]:
-    return tuple(part for field in _fields(event) for part in _kind(field.type).parts)
+def _parts(record: type[Record]) -> tuple[type[Record], ...]:
+    """Return the records that a record contains, at any depth, each once."""
+    direct = [part for field in _fields(record) for part in _kind(field.type).parts]
+    return tuple(dict.fromkeys(each for part in direct for each in (part, *_parts(part))))
 
 
 def _object(record: type[Record], docs: Docs) -> Schema:

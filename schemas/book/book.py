@@ -54,6 +54,7 @@ from quorum.schemas.book.settings import (
     Texts,
     Tokens,
     Weight,
+    within,
 )
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
@@ -83,7 +84,7 @@ class OutcomeSettings(Section, frozen=True, kw_only=True):
 
     detailed: bool = False
     """Add excursions, timeframe and regime to outcomes, and publish scorecards. True in a book's file."""
-    scorecard_days: Annotated[int, Meta(ge=1, le=366)] = 7
+    scorecard_days: Annotated[int, within(1, 366, always=True)] = 7
 
 
 class TextSettings(Section, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import fsum
 
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
@@ -69,7 +70,7 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "exits.trail_after_atr", "no stop trails; set trail_atr or trail_pct"
     if gains != sorted(set(gains)):
         yield "exits.take_profits", "list them by rising at_atr"
-    if sum(level.close_pct for level in exits.take_profits) / 100 >= 1:
+    if fsum(level.close_pct for level in exits.take_profits) / 100 >= 1:
         yield "exits.take_profits", "they must add up to less than 100 %; close the rest with strategy.target_atr"
     if gains and strategy.target_atr and gains[-1] >= strategy.target_atr:
         yield "exits.take_profits", "strategy.target_atr closes the position first; raise it or set it to null"

@@ -236,7 +236,7 @@ class Checked(Record, frozen=True, kw_only=True):
     A limit on size measures the book as it is once the entry has filled; in a rejection, the smallest possible entry.
     """
 
-    limit: Label = ""
+    limit: Label
     limit_value: Label = ""
     value: Label = ""
     reason: Label = ""

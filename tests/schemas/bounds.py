@@ -161,7 +161,7 @@ MULTILINE = {
         ProcessingFailed.error
         InstructionPart.text TextPart.text""",
     2_000: """
-        LessonApproved.reason LessonDismissed.reason
+        LessonApproved.reason LessonDismissed.reason RulesChanged.reason
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
@@ -257,7 +257,8 @@ def is_enum(path: str) -> bool:
     """Return whether the field accepts only words from a fixed list."""
     name, field = path.split(".")
     info = cast("inspect.StructType", inspect.type_info(RECORDS[name]))
-    return any(found.name == field and isinstance(found.type, inspect.LiteralType) for found in info.fields)
+    (kind,) = (found.type for found in info.fields if found.name == field)
+    return any(isinstance(each, inspect.LiteralType) for each in getattr(kind, "types", [kind]))
 
 
 CASES = [(path, rule) for rule, paths in NUMBERS.items() for path in paths.split()]

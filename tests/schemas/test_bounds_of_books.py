@@ -34,6 +34,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["venue"] = {"fees": {"m": {"maker_bps": 1, "taker_bps": 1}}}
     if "groups" in number.path:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
+    if "take_profits" in number.path:
+        book["exits"] = {"take_profits": [{"at_atr": 1, "close_pct": 1}]}
     node: Any = book
     for step, following in zip(number.path, number.path[1:], strict=False):
         node = node[step] if isinstance(node, list) else node.setdefault(step, [] if following == 0 else {})

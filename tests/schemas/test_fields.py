@@ -178,10 +178,10 @@ def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> Non
     assert_refused_as_read(path, (item,) * (limit + 1))
     assert_refused(path, [item])
     for stranger in (None, 1.0, full(RulesChanged)):
-        event, _ = changed(path, (item, stranger))
+        event, place = changed(path, (item, stranger))
         with pytest.raises(RefusedError) as refusal:
             check(event)
-        assert refusal.value.field == f"{field}[1]"
+        assert refusal.value.field == f"{place}[1]"
 
 
 @pytest.mark.parametrize(

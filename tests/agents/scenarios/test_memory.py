@@ -111,7 +111,7 @@ def test_an_add_belongs_to_the_trade_that_it_enlarges() -> None:
     assert set_position(scene, "long", 3, adds=True) == 20
     set_position(scene, "flat", 4, WIN)
     trade = only(TradeClosed, scene.emitted)
-    assert (trade.pnl, trade.return_pct, trade.proposal) == (20, 1.0, only(TradesRecalled, scene.emitted).cause)
+    assert (float(trade.pnl), trade.return_pct, trade.proposal) == (20, 1.0, only(TradesRecalled, scene.emitted).cause)
 
 
 def test_a_trade_counts_once_its_last_part_has_filled_with_fees_and_funding() -> None:
@@ -125,7 +125,7 @@ def test_a_trade_counts_once_its_last_part_has_filled_with_fees_and_funding() ->
     scene.send(replace(filled(leave, WIN, "9"), id="out-9"))
     assert not scene.desk.trades.similar_now(0, 1, at(4))
     trade = only(TradeClosed, scene.send(filled(leave, WIN, "1")))
-    assert (trade.pnl, trade.return_pct) == (-5, -0.5)
+    assert (float(trade.pnl), trade.return_pct) == (-5, -0.5)
     assert [each.situation for each in scene.desk.trades.closed] == [trade.situation]
 
 

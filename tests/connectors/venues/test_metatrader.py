@@ -70,7 +70,8 @@ def test_a_trade_is_not_booked_again_when_summer_time_ends(rig: Rig, monkeypatch
     monkeypatch.setattr("quorum.connectors.testvenue.metatrader.OFFSET_S", OFFSET_S - 3600)
     monkeypatch.setattr("quorum.connectors.testvenue.metatrader._server_ms", server_ms)
     world.run(180, 30)
-    assert ([fill.quantity for fill in world.written(OrderFilled)], world.written(DifferenceFound)) == ([2], [])
+    assert [str(fill.quantity.normalize()) for fill in world.written(OrderFilled)] == ["2"]
+    assert not world.written(DifferenceFound)
 
 
 def test_prices_that_the_market_has_reached(rig: Rig) -> None:

@@ -155,7 +155,7 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """Minimum confidence at which a HOLD from the screen ends the question. An abstention always ends it."""
     screen_deadline_s: Seconds = 10
     """How long to wait for the screen before the others are asked; part of `deadline_s`."""
-    sample: Annotated[int, Meta(ge=0, le=1_000_000)] = 0
+    sample: Annotated[int, within(0, 1_000_000, always=True)] = 0
     """Another number asks the same questions again, and a cassette keeps the answers of each number apart."""
 
 

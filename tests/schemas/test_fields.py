@@ -152,8 +152,10 @@ def test_rejects_texts_that_could_control_a_terminal_or_break_a_log_line() -> No
 
 @pytest.mark.parametrize("path", ENUMS)
 def test_rejects_a_word_outside_the_fields_list(path: str) -> None:
-    for value in ("", "perhaps", None, 1):
+    for value in ("", "perhaps", 1):
         assert_refused(path, value)
+    is_optional = path in ("OutcomeMeasured.timeframe", "OutcomeMeasured.regime")
+    (assert_accepted if is_optional else assert_refused)(path, None)
 
 
 @pytest.mark.parametrize("path", fields_of(bool))

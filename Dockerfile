@@ -27,6 +27,7 @@ COPY --from=build /opt/quorum /opt/quorum
 ENV PATH=/opt/quorum/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 NUMBA_CACHE_DIR=/tmp/numba
 # To keep the digests across restarts, mount a volume at /trusted and name it here, as docker-compose.yml does.
 ENV QUORUM_TRUST_DIR=/tmp/trusted
+ENV QUORUM_TRIAL_LOG=/tmp/trials.sqlite
 USER 10001
 WORKDIR /tmp
 ENTRYPOINT ["quorum"]

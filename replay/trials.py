@@ -9,8 +9,9 @@ from __future__ import annotations
 import logging
 import os
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
+from itertools import product
 from pathlib import Path
 
 import msgspec
@@ -58,19 +59,25 @@ def record_trials(trials: Iterable[Trial | None]) -> None:
         _warn("write", error)
 
 
-def count_trials(trials: Collection[Trial | None]) -> int:
-    """Count these trials and all logged ones that share an instrument and some time with one of them.
+def count_trials(trials: Iterable[Trial | None]) -> int:
+    """Count these trials and all logged ones that share an instrument and some time with them.
 
-    If the log cannot be read, warn and count only these.
+    If they cover several periods, the most tried one counts, because a book that ran on each is still one try. If the
+    log cannot be read, warn and count only these.
     """
-    results = {trial.result for trial in trials if trial}
-    spans = {(market, t.start_ns, t.end_ns) for t in trials if t for market in t.markets}
+    given = [trial for trial in trials if trial]
+    markets = {market for trial in given for market in trial.markets}
+    results = {
+        (start, end): {trial.result for trial in given if trial.end_ns > start and trial.start_ns < end}
+        for start, end in {(trial.start_ns, trial.end_ns) for trial in given}
+    }
     try:
         with _opened() as database:
-            results.update(result for span in spans for (result,) in database.execute(_OVERLAPPING, span))
+            for market, span in product(markets, results):
+                results[span].update(result for (result,) in database.execute(_OVERLAPPING, (market, *span)))
     except _UNUSABLE as error:
         _warn("read", error)
-    return len(results)
+    return max(map(len, results.values()), default=0)
 
 
 def trial_log() -> Path:

@@ -97,7 +97,7 @@ def run_sweep(
     """
     from quorum.cli.book.files import build_book
     from quorum.cli.console import Bar
-    from quorum.experiments.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep
+    from quorum.experiments.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
     from quorum.experiments.luck.explain import LIMITS, explained
     from quorum.replay.newfolder import NewFolder
     from quorum.replay.report.sweep import Conclusion, write_sweep_page, write_table
@@ -121,8 +121,7 @@ def run_sweep(
     verdict = choice.verdict() if choice else NO_RESULT
     conclusion = Conclusion(verdict.sentence, verdict.caveats, list(explained(verdict)), LIMITS)
     with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN)) as new:
-        if choice:
-            choice.write(new.path)
+        write_choice(choice, new.path)
         write_table(outcomes, new.path / TABLE)
         write_sweep_page(book, outcomes, conclusion, new.path / PAGE)
         new.publish()

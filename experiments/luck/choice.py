@@ -69,19 +69,24 @@ class Choice(NamedTuple):
         verdict = judge(self.returns, column, trials, chosen.periods_per_year, self.market, trades=chosen.trades)
         return msgspec.structs.replace(verdict, caveats=chosen.caveats)
 
-    def write(self, folder: Path) -> None:
-        """Write `RETURNS`, with one line per run and day, and `CHOSEN`."""
-        columns = {
-            "row": np.repeat(self.rows, len(self.days)),
-            "day": np.tile(self.days, len(self.rows)).astype("datetime64[D]"),
-            "return": self.returns.T.ravel(),
-            "buy_and_hold": np.tile(self.market, len(self.rows)),
-        }
-        repeated = ["row", "day", "buy_and_hold"]
-        # Compressed, a large sweep of idle runs would expand by more than `read_parquet` allows.
-        pq.write_table(pa.table(columns), folder / RETURNS, compression="none", use_dictionary=repeated)
-        chosen = msgspec.structs.replace(self.chosen, trials_then=count_trials(self.chosen.trials))
-        (folder / CHOSEN).write_bytes(msgspec.json.encode(chosen) + b"\n")
+
+def write_choice(choice: Choice | None, folder: Path) -> None:
+    """Write `RETURNS`, with one line per run and day, and `CHOSEN`. Without a choice, only remove earlier ones."""
+    for name in (CHOSEN, RETURNS):
+        (folder / name).unlink(missing_ok=True)
+    if choice is None:
+        return
+    columns = {
+        "row": np.repeat(choice.rows, len(choice.days)),
+        "day": np.tile(choice.days, len(choice.rows)).astype("datetime64[D]"),
+        "return": choice.returns.T.ravel(),
+        "buy_and_hold": np.tile(choice.market, len(choice.rows)),
+    }
+    repeated = ["row", "day", "buy_and_hold"]
+    # Compressed, a large sweep of idle runs would expand by more than `read_parquet` allows.
+    pq.write_table(pa.table(columns), folder / RETURNS, compression="none", use_dictionary=repeated)
+    chosen = msgspec.structs.replace(choice.chosen, trials_then=count_trials(choice.chosen.trials))
+    (folder / CHOSEN).write_bytes(msgspec.json.encode(chosen) + b"\n")
 
 
 def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
@@ -113,7 +118,9 @@ def read_choice(folder: Path) -> Choice:
     """Read the folder of a run, a sweep or an experiment. Raises ArchiveError if it is none of them, or damaged."""
     is_stored = (folder / CHOSEN).is_file()
     if not is_stored and not (folder / BOOK).is_file():
-        raise ArchiveError(f"{folder}: has no daily returns; name the folder of a finished run, sweep or experiment")
+        raise ArchiveError(
+            f"{folder}: has no daily returns; name a finished run, or a sweep or experiment with a winner"
+        )
     check_plain(folder)
     damaged = f"{folder}: its daily returns cannot be read"
     try:

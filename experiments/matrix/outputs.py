@@ -13,12 +13,13 @@ import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from quorum.connectors.files.wholefile import atomic_write
+from quorum.experiments.luck.choice import write_choice
 from quorum.experiments.matrix.experiment import Findings
 from quorum.experiments.matrix.folds import Folds
 from quorum.experiments.matrix.plan import SEEDED, Row
 from quorum.experiments.matrix.runner import Runner
 from quorum.experiments.matrix.scoring import DRAWDOWN, winner
-from quorum.experiments.matrix.summary import HOW_RANKED, Summary, as_written
+from quorum.experiments.matrix.summary import HOW_RANKED, Summary, as_written, choice_of
 from quorum.replay.formats import day
 from quorum.replay.measures.metrics import CURVE_METRICS, Metric
 from quorum.replay.report.page import write_page
@@ -37,6 +38,7 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
         pq.write_table(_results(runner, folds, found, rows), path, compression="zstd")
     with atomic_write(folder / RETURNS) as path:
         pq.write_table(_returns([runner.outcomes[row] for row in rows]), path, compression="zstd")
+    write_choice(choice_of(runner, found.ranking), folder)
     chart = {"traces": _traces(runner, folds, found), "layout": _LAYOUT}
     context = {"s": summary, "metrics": shown_metrics(summary), "how_ranked": HOW_RANKED, "max_rows": MAX_ROWS}
     with atomic_write(folder / PAGE) as path:

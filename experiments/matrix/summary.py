@@ -12,7 +12,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.frame import Floats
-from quorum.experiments.luck.verdict import Verdict, judge
+from quorum.experiments.luck.choice import Choice, Chosen, hindsight_caveats
+from quorum.experiments.luck.verdict import Verdict
 from quorum.experiments.matrix.experiment import Findings
 from quorum.experiments.matrix.folds import Folds
 from quorum.experiments.matrix.plan import Window
@@ -23,7 +24,6 @@ from quorum.replay.cassette.find import asked_outside
 from quorum.replay.formats import day, number, percent
 from quorum.replay.measures.comparison import sweep_caveats
 from quorum.replay.sweep import Outcome, Setting
-from quorum.replay.trials import count_trials
 
 HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."
 
@@ -67,7 +67,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
 
 def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> Summary:
     """Return the summary of a finished experiment."""
-    plan, verdict = runner.plan, _verdict(runner, found.ranking)
+    plan, choice = runner.plan, choice_of(runner, found.ranking)
+    verdict = choice.verdict() if choice else None
     paths = [_measured([found.tested[each] for each in path], plan.periods_per_year) for path in folds.paths]
     splits = []
     for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
@@ -81,7 +82,7 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         name=plan.name,
         conclusion=verdict.sentence if verdict else no_winner,
         out_of_sample=_out_of_sample(paths),
-        caveats=[*_caveats(runner, found.ranking), *_test_caveats(found)],
+        caveats=[*(verdict.caveats if verdict else ()), *_caveats(runner, found.ranking), *_test_caveats(found)],
         verdict=verdict,
         rows=len(runner.outcomes),
         failures=dict(failures.most_common()),
@@ -107,20 +108,23 @@ def _dates(window: Window) -> str:
     return f"{day(start or 0)} to {day((end or 0) - 1)}"
 
 
-def _verdict(runner: Runner, ranking: Sequence[Score]) -> Verdict | None:
-    """Judge the winner on one seed and sample. The mean of several would be smoother than any account."""
+def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
+    """Return the candidates with one seed and sample. The mean of several would be smoother than any account."""
     if winner(ranking) is None:
         return None
     runs = [as_written(runner, one) for one in ranking if one.metrics]
     days = sorted({each for outcome in runs[0] for each in outcome.days})
-    return judge(
-        np.column_stack([_on(days, run) for run in runs]),
-        0,
-        count_trials([outcome.trial for run in runs for outcome in run]),
-        runner.plan.periods_per_year,
-        _on(days, [replace(outcome, returns=outcome.market) for outcome in runs[0]]),
+    chosen = Chosen(
+        row=0,
+        name=", ".join(f"{place} {value}" for place, value in ranking[0].candidate.setting.items()),
         trades=sum(outcome.trades for outcome in runs[0]),
+        periods_per_year=runner.plan.periods_per_year,
+        trials=tuple(outcome.trial for run in runs for outcome in run),
+        caveats=tuple(hindsight_caveats(runner.books[runner.plan.rows(ranking[0].candidate, runner.plan.periods)[0]])),
     )
+    rows = [row for row, one in enumerate(ranking) if one.metrics]
+    market = _on(days, [replace(outcome, returns=outcome.market) for outcome in runs[0]])
+    return Choice(chosen, rows, np.array(days), np.column_stack([_on(days, run) for run in runs]), market)
 
 
 def _on(days: Sequence[int], outcomes: Sequence[Outcome]) -> Floats:

@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import quorum as api
-from quorum.experiments.luck.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice
+from quorum.experiments.luck.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
 from quorum.replay.trials import Trial, count_trials, record_trials, trial_log, trial_of
 from quorum.schemas.book.parse import parse_book
 from tests.cli.commands import EXAMPLES, quorum, refusal
@@ -28,6 +28,7 @@ def test_trials_count_if_they_share_an_instrument_and_some_time() -> None:
     record_trials([trial(1), trial(1), trial(2, span=(19, 30)), trial(3, "BTC/USD@two", "ETH/USD@two")])
     record_trials([trial(4, span=(20, 30)), trial(5, "ETH/USD@one"), trial(6, "BTC/USD@synthetic"), trial(7, fills=0)])
     assert (count_trials([trial(1)]), count_trials([trial(8)])) == (3, 4)
+    assert count_trials([trial(1), trial(4, span=(20, 30))]) == 3
 
 
 def test_concurrent_writers_lose_nothing() -> None:
@@ -56,6 +57,16 @@ def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) ->
     assert 100_000 * np.prod(1 + alone.returns) == pytest.approx(first.summary.end_equity, abs=0.001)
 
 
+def test_an_experiment_is_logged_and_can_be_judged_again(tmp_path: Path) -> None:
+    matrix = {"books": [str(BOOK)], "parameters": {"risk.order_pct": [5, 10]}, "rank_by": "total_return_pct"}
+    (tmp_path / "matrix.yaml").write_text(json.dumps(matrix))
+    result = quorum("experiment", "run", tmp_path / "matrix.yaml", "--out", tmp_path / "out", "--workers", "1")
+    assert result.code == 0, result.err
+    assert api.luck(tmp_path / "out").sentence in result.out
+    later = api.replay(BOOK, end=END, out=tmp_path / "run", report=False)
+    assert api.luck(later).trials == api.luck(tmp_path / "out").trials == 3
+
+
 @pytest.mark.parametrize("name", ["junk", "junk/below"])
 def test_an_unusable_log_warns_and_fails_no_run(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -69,7 +80,8 @@ def test_an_unusable_log_warns_and_fails_no_run(
 
 def store(folder: Path) -> None:
     chosen = Chosen(row=2, name="size 5", trades=99, periods_per_year=365, trials=(trial(0), trial(1)))
-    Choice(chosen, [0, 2], np.arange(365), np.hstack((run(0, seed=1), run(3))), run(0, seed=2)[:, 0]).write(folder)
+    returns, market = np.hstack((run(0, seed=1), run(3))), run(0, seed=2)[:, 0]
+    write_choice(Choice(chosen, [0, 2], np.arange(365), returns, market), folder)
 
 
 def test_later_trials_change_a_verdict_and_another_log_does_not_undo_earlier_ones(tmp_path: Path) -> None:

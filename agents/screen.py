@@ -68,8 +68,7 @@ class Screen(Agent[ScreenState]):
         request = self._answered(event)
         if request is None:
             return ()
-        is_sure = not event.confidence or event.confidence >= self.book.analysts.screen_confidence
-        if event.action != "HOLD" or not is_sure or event.observed_at > request.deadline_at:
+        if not ends_question(event, request, self.book.analysts.screen_confidence):
             return self._ask_others(event, request)
         screened = QuestionScreened(
             id="",
@@ -116,3 +115,9 @@ class Screen(Agent[ScreenState]):
         deadline_at = request.observed_at + self._deadline
         drafts = [replace(request, model=model, deadline_at=deadline_at) for model in self._others]
         return [self.derive(draft, cause) for draft in drafts]
+
+
+def ends_question(verdict: VerdictGiven, request: VerdictRequested, min_confidence: float) -> bool:
+    """Return whether the screening model's verdict is on time, and is an abstention or a confident HOLD."""
+    is_sure = not verdict.confidence or verdict.confidence >= min_confidence
+    return verdict.action == "HOLD" and is_sure and verdict.observed_at <= request.deadline_at

@@ -14,7 +14,7 @@ import typer
 from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
-from quorum.cli.experiments import experiment, luck
+from quorum.cli.experiments import attribution, experiment, ledger, luck
 from quorum.cli.lessons import commands as lessons
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
@@ -45,6 +45,8 @@ luck.register(app)
 experiment.register(app)
 compare.register(app)
 whatif.register(app)
+ledger.register(app)
+attribution.register(app)
 why.register(app)
 serve.register(app)
 tokens.register(app)

@@ -44,7 +44,10 @@ SUMMARY = "summary.json"
 FAILED = "failed"
 """Subfolder for the log of a failed run, if the folder already has a completed run."""
 TRIPS = "round_trips.csv"
-FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", "report.html")
+REPORT = "report.html"
+LEDGER = "ledger.json"
+"""Added by `quorum ledger`."""
+FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", REPORT, LEDGER)
 """Files that are computed from a completed run."""
 
 _TYPE = b'{"type":"'

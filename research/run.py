@@ -9,16 +9,18 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, get_args
 
-import numpy as np
 import pyarrow as pa
 
 from quorum.agents.rules.money import CONTEXT, ZERO
+from quorum.experiments.ledger.shares import ledger_of
 from quorum.replay.log import JOURNAL
+from quorum.replay.report.attribution.tables import attribute
 from quorum.replay.report.compare import METRICS, Finished
 from quorum.replay.report.outputs import equity_table
-from quorum.replay.report.results import Results, read_results
+from quorum.replay.report.results import Results
 from quorum.replay.report.tables import (
     AMOUNT,
+    COUNT,
     FILLS,
     ROUND_TRIPS,
     TEXT,
@@ -60,6 +62,8 @@ ORDERS = pa.schema(
         "order_id": TEXT,
     }
 )
+PARTS = pa.schema({"by": TEXT, "name": TEXT, "trades": COUNT, "pnl": AMOUNT})
+VOTERS = pa.schema({"voter": TEXT, "share": AMOUNT, "bill_usd": AMOUNT, "net": AMOUNT, "low": AMOUNT, "high": AMOUNT})
 _STATUS = {OrderFilled: "filled", OrderCanceled: "canceled", OrderExpired: "expired", OrderRejected: "rejected"}
 
 
@@ -110,12 +114,23 @@ class Run(Displayed):
     @cached_property
     def orders(self) -> Table:
         """One row per order, including stops and targets, with what became of it."""
-        return _table(ORDERS, _order_rows(self._files()))
+        return _table(ORDERS, _order_rows(RunDir(self._finished().folder)))
 
     @cached_property
     def equity(self) -> Table:
         """One row per equity mark, as in equity.parquet."""
         return Table(equity_table(self._results))
+
+    @cached_property
+    def attribution(self) -> Table:
+        """The profit by source, model, instrument, regime, side, holding time and hour; see docs/attribution.md."""
+        tables = attribute(self._results).by
+        return _table(PARTS, ((by, part.name, part.trades, part.pnl) for by, parts in tables.items() for part in parts))
+
+    def ledger(self, workers: int = 1) -> Table:
+        """Replay every coalition of voters, and return what each voter earned; see docs/ledger.md."""
+        lines = ledger_of(self._finished(), workers=workers).lines
+        return _table(VOTERS, ((x.label, x.share, x.bill_usd, x.net, *(x.interval or (None, None))) for x in lines))
 
     def plot(self, instrument: str | None = None) -> Figure:
         """Return the report's chart as a plotly figure: equity, drawdown, and the trades in one instrument."""
@@ -133,15 +148,14 @@ class Run(Displayed):
 
     @cached_property
     def _results(self) -> Results:
-        started_at = np.datetime64(self.summary.start.removesuffix("Z"), "ns").astype(np.int64)
-        with localcontext(CONTEXT):
-            return read_results(self._files(), {"started_at": int(started_at)})
+        return self._finished().results()
 
-    def _files(self) -> RunDir:
-        """Return the run's files. Raises ArchiveError if they now belong to another run."""
-        if Finished.read(self.folder).summary.log_sha256 != self.summary.log_sha256:
+    def _finished(self) -> Finished:
+        """Read the run's folder again. Raises ArchiveError if it now belongs to another run."""
+        finished = Finished.read(self.folder)
+        if finished.summary.log_sha256 != self.summary.log_sha256:
             raise ArchiveError(f"{self.folder}: a later run has replaced this one; give each run its own `out`")
-        return RunDir(self.folder)
+        return finished
 
 
 def _table(schema: pa.Schema, rows: Iterator[Row]) -> Table:

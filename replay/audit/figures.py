@@ -14,12 +14,13 @@ import pyarrow.parquet as pq
 from quorum.replay.archive.sources import Input
 from quorum.replay.cassette.gateway import Coverage
 from quorum.replay.measures.prices import PriceSampler
+from quorum.replay.report.ledger import with_kept_ledger
 from quorum.replay.report.outputs import finish
-from quorum.replay.rundir import BOOK, TRIPS
+from quorum.replay.report.page import without_section
+from quorum.replay.rundir import BOOK, LEDGER, REPORT, SUMMARY, TRIPS
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError
 
-SUMMARY, REPORT = "summary.json", "report.html"
 MADE = (SUMMARY, "trades.csv", "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
 OPTIONAL = (TRIPS, REPORT)
@@ -73,7 +74,9 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         (again / BOOK).symlink_to((run_dir / BOOK).resolve())
         (again / "log").symlink_to((run_dir / "log").resolve())
         prices.write(again / "prices.parquet")
-        finish(again, facts, report=REPORT in made)
+        summary = finish(again, facts, report=REPORT in made)
+        if REPORT in made:
+            _match_sections(again / REPORT, run_dir, summary.log_sha256)
         for name in made:
             if not (run_dir / name).is_file():
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")
@@ -81,6 +84,16 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
             if difference:
                 raise DivergedError(f"{run_dir / name} does not match the log: {difference}")
     return made
+
+
+def _match_sections(rebuilt: Path, run_dir: Path, log_sha256: str) -> None:
+    """Give a rebuilt report the sections of the run's own: older ones have no attribution, and some have a ledger."""
+    page = rebuilt.read_bytes()
+    if b'<section id="attribution"' not in (run_dir / REPORT).read_bytes():
+        page = without_section(page, "attribution")
+    if (run_dir / LEDGER).is_file():
+        page = with_kept_ledger(page, run_dir / LEDGER, log_sha256)
+    rebuilt.write_bytes(page)
 
 
 def _difference(recorded: Path, rebuilt: Path) -> str:

@@ -41,7 +41,7 @@ class StopLedger:
             return
         if order.role == "entry":
             self._entered.setdefault(order.id, fill.price)
-        trigger = self._trigger(order)
+        trigger = self.trigger(order)
         if order.order_type != "stop" or trigger is None:
             return
         sign = 1 if fill.side == "sell" else -1
@@ -50,14 +50,15 @@ class StopLedger:
         self._cost += sign * (trigger - fill.price) * notional
         self._slippage += fill.price * self._slip * notional
 
-    def _trigger(self, order: OrderRequested) -> Decimal | None:
-        """Return the trigger price. A distance is measured from the first fill of the entry that the stop protects."""
+    def trigger(self, order: OrderRequested) -> Decimal | None:
+        """Return the trigger of a stop or target. A distance is measured from the first fill of its entry."""
         if order.trigger_price is not None or order.trigger_distance is None:
             return order.trigger_price
         entered = self._entered.get(order.protects)
         if entered is None:
             return None
-        return entered - order.trigger_distance if order.side == "sell" else entered + order.trigger_distance
+        is_below = (order.side == "sell") == (order.order_type == "stop")
+        return entered - order.trigger_distance if is_below else entered + order.trigger_distance
 
     def total(self) -> StopCosts:
         """Return the totals so far."""

@@ -194,7 +194,9 @@ class Ledger:
     def __init__(self, book: Book) -> None:
         self.closed: list[RoundTrip] = []
         self.traded_notional = ZERO
-        self.fees = ZERO
+        self.fees = self.funding = ZERO
+        self.positions: dict[str, PositionChanged] = {}
+        """The latest position, by instrument."""
         self.fills = self.maker_fills = 0
         self.stops = StopLedger(book)
         self._multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
@@ -206,6 +208,7 @@ class Ledger:
         """Add a fill. If it reverses a position, its fee is split by quantity between two round trips."""
         event, position = fill.event, fill.position
         instrument, multiplier = position.instrument, self._multiplier[position.instrument]
+        self.positions[instrument] = position
         self.fills += 1
         self.maker_fills += event.liquidity == "maker"
         self.fees += position.fee
@@ -230,6 +233,8 @@ class Ledger:
         """Add funding or an adjustment to its round trip. Funding that arrives late belongs to the one before."""
         event, position = adjustment
         name, after, at = position.instrument, position.quantity, event.occurred_at
+        self.positions[name] = position
+        self.funding += event.amount if isinstance(event, FundingPaid) else ZERO
         building = self._building.get(name)
         if isinstance(event, FundingPaid) and (building is None or at < building.opened_at):
             for i in reversed(range(len(self.closed))):

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from decimal import localcontext
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+import numpy as np
 
 from quorum.agents.rules.changes import differences
+from quorum.agents.rules.money import CONTEXT
 from quorum.replay.cassette.gateway import Coverage
 from quorum.replay.explain.evidence import shorten
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
-from quorum.replay.report.results import Ended, Summary
+from quorum.replay.report.results import Ended, Results, Summary, read_results
 from quorum.replay.rundir import BOOK, SUMMARY, RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -45,6 +48,12 @@ class Finished(NamedTuple):
             return cls(folder, book, msgspec.json.decode(data, type=Summary))
         except (OSError, *UNREADABLE) as error:
             raise ArchiveError(f"{path}: not a valid summary: {error}") from None
+
+    def results(self) -> Results:
+        """Read and measure the run's log. Raises ArchiveError if it is damaged."""
+        started_at = np.datetime64(self.summary.start.removesuffix("Z"), "ns").astype(np.int64)
+        with localcontext(CONTEXT):
+            return read_results(RunDir(self.folder), {"started_at": int(started_at)})
 
     def coverage(self) -> dict[str, Coverage]:
         """Return how each model's questions were answered. Raises ArchiveError if the summary is damaged."""

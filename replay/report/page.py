@@ -31,6 +31,7 @@ from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.replay.measures.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.replay.measures.trades import RoundTrip
 from quorum.replay.measures.untraded import why_silent
+from quorum.replay.report.attribution.tables import TITLES, attribute
 from quorum.replay.report.figures import Listed, figure, numbered_trades, reliability_figure
 from quorum.replay.report.lessons import lessons_section
 from quorum.replay.report.results import Results
@@ -81,18 +82,9 @@ def write_report(results: Results, path: Path) -> None:
 
 def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any], script_of: str = "") -> None:
     """Write a page from `name`.html and `name`.js, or another page's script. It works offline and draws `chart`."""
-    environment = Environment(
-        loader=PackageLoader("quorum.replay.report", "templates"),
-        bytecode_cache=CompiledTemplates(TEMPLATES / "__pycache__"),
-        autoescape=True,
-        undefined=StrictUndefined,
-        trim_blocks=True,
-        lstrip_blocks=True,
-    )
-    environment.filters |= {filter_: getattr(formats, filter_) for filter_ in _FILTERS}
-    environment.tests |= {test: _is_part(part) for test, part in _PARTS.items()}
     plotly, script = _plotly(), _asset(f"{script_of or name}.js")
-    page = environment.get_template(f"{name}.html").render(
+    template = templates().get_template(f"{name}.html")
+    page = template.render(
         **context,
         policy=_policy(plotly, script.encode()),
         css=Markup(_asset("report.css")),  # noqa: S704 - ours
@@ -103,6 +95,27 @@ def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, 
     before, after = page.encode().split(PLOTLY_PLACE.encode())
     with path.open("wb") as file:
         file.writelines((before, plotly, after))
+
+
+def templates() -> Environment:
+    """Return the templates, which escape all text."""
+    environment = Environment(
+        loader=PackageLoader("quorum.replay.report", "templates"),
+        bytecode_cache=CompiledTemplates(TEMPLATES / "__pycache__"),
+        autoescape=True,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+    environment.filters |= {filter_: getattr(formats, filter_) for filter_ in _FILTERS}
+    environment.tests |= {test: _is_part(part) for test, part in _PARTS.items()}
+    return environment
+
+
+def without_section(page: bytes, name: str) -> bytes:
+    """Return a page without the section that has this id, if it has one."""
+    before, _, rest = page.partition(f'<section id="{name}"'.encode())
+    return before + rest.partition(b"</section>")[2]
 
 
 _FILTERS = ("number", "signed", "percent", "price", "span", "days", "moment", "day", "measured")
@@ -222,6 +235,8 @@ def _context(results: Results) -> dict[str, Any]:
         "kept_out": results.signals.rejected_texts,
         "texts": texts,
         "lessons": lessons_section(run, results.book),
+        "attribution": attribute(results),
+        "attribution_titles": TITLES,
         "alerts": read_alerts(run),
         "commands": read_commands(run),
         **_models(results),

@@ -121,3 +121,11 @@ def test_samples_of_the_predicted_rate_are_not_imported(tmp_path: Path) -> None:
     file = tmp_path / "rates.csv"
     file.write_text(f"ts,rate\n{START},0.0001\n{START + 60},0.0001\n")
     assert "less than an hour apart" in refusal("import", "funding", file, "--instrument", PERP, "--into", tmp_path)
+
+
+def test_the_attribution_includes_funding_and_the_liquidation(folder: Path) -> None:
+    found = json.loads(succeed("attribution", folder / "run", "--json"))
+    parts = {part["name"]: float(part["pnl"]) for part in found["by"]["source"]}
+    paid = sum(each.amount for each in logged(folder, "journal") if isinstance(each, FundingPaid))
+    assert parts["funding"] == pytest.approx(-float(paid), abs=0.01)
+    assert "unexplained" not in parts

@@ -1,0 +1,1 @@
+"""Where the profit of a run came from. See docs/attribution.md."""

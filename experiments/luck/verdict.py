@@ -92,7 +92,7 @@ def judge(
 def edges_of(returns: Floats, market: Floats) -> Floats:
     """Return each column less its regression on the market; what remains has the mean alpha.
 
-    The day before is a regressor too (Dimson 1979), because a mark at midnight may not know that midnight's price yet.
+    The day before is a regressor too (Dimson 1979), because a position with a stale price follows the market late.
     """
     factors = np.column_stack((market, np.append(0.0, market[:-1])))
     betas = np.linalg.lstsq(factors - factors.mean(axis=0), returns, rcond=None)[0]

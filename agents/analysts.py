@@ -50,7 +50,12 @@ def instruction_of(book: Book) -> InstructionPart:
     analysts = book.analysts
     closes = book.strategy.hold_exits and book.strategy.mode != "advisory"
     text = INSTRUCTIONS[analysts.prompt_version].replace("{hold}", HOLD_CLOSES if closes else HOLD_KEEPS)
-    return InstructionPart(text=analysts.prompt.text if analysts.prompt else text, sample=analysts.sample)
+    return InstructionPart(
+        text=analysts.prompt.text if analysts.prompt else text,
+        sample=analysts.sample,
+        mask=analysts.mask,
+        mask_names=analysts.mask_names if analysts.mask else (),
+    )
 
 
 def instruction_line(book: Book) -> bytes:

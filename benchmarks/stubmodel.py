@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -31,6 +31,8 @@ class StubModel(ThreadingHTTPServer):
         self.delay_s, self.fault_pct = delay_s, fault_pct
         self.calls = self.prompt_tokens = self.reply_tokens = 0
         self.lock = threading.Lock()
+        self.answer: Callable[[str], str] = answer_to
+        """Returns the reply to the messages, which it gets as JSON."""
         self.seen: set[str] = set()
 
     @property
@@ -64,7 +66,7 @@ class _Handler(BaseHTTPRequestHandler):
         elif fault == "broken":
             self._send(500, {"error": {"message": "oops", "type": "server_error"}})
         else:
-            content = "I would buy." if fault == "prose" else answer_to(prompt)
+            content = "I would buy." if fault == "prose" else model.answer(prompt)
             usage = {"prompt_tokens": len(prompt) // BYTES_A_TOKEN, "completion_tokens": len(content) // BYTES_A_TOKEN}
             with model.lock:
                 model.prompt_tokens += usage["prompt_tokens"]

@@ -14,7 +14,7 @@ import typer
 from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
-from quorum.cli.experiments import attribution, experiment, ledger, luck
+from quorum.cli.experiments import attribution, experiment, ledger, luck, recall
 from quorum.cli.lessons import commands as lessons
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
@@ -40,6 +40,7 @@ app = typer.Typer(
 demo.register(app)
 replay.register(app)
 record.register(app)
+recall.register(app)
 sweep.register(app)
 luck.register(app)
 experiment.register(app)

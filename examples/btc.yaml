@@ -83,6 +83,9 @@ analysts:
   screen_confidence: 0.6                        # a HOLD at least this confident ends the question
   screen_deadline_s: 10                         # then the others are asked; part of deadline_s
   prompt: null                                  # your own prompt file, or a built-in one: headlines, numbers
+  sample: 0                                     # another number records a new set of answers to the same questions
+  mask: false                                   # hide names, dates and price levels from models (docs/masking.md)
+  mask_names: []                                # more names to hide in texts
 
 consensus:
   agree: 2                                      # models that must agree; fewer give no signal

@@ -21,6 +21,7 @@ SLOW = {
     *("cli/test_bucket.py", "cli/test_nightly.py", "cli/test_record.py", "cli/test_sql.py"),
     *("connectors/backfill", "connectors/lake", "connectors/query", "connectors/feeds/test_contract.py"),
     *("replay/test_bucket.py", "replay/test_recording.py", "replay/test_tampering.py"),
+    "experiments/recall/test_skill_or_memory.py",
 }
 """Folders and files that `make test` skips."""
 SHARED_DATA = Path(__file__).parents[2] / "shared" / "data"

@@ -17,6 +17,7 @@ from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
     from quorum.replay.cassette.find import Estimate
+    from quorum.replay.cassette.gateway import Asked
     from quorum.replay.settings import Reached
     from quorum.schemas.book.book import Book
 
@@ -52,7 +53,7 @@ def record(
     from quorum.cli.book.files import archive_of, load_book
     from quorum.cli.replay.progress import replay_progress
     from quorum.cli.span import parse_span
-    from quorum.replay.cassette.find import Span, asked_outside, record_span, unanswered
+    from quorum.replay.cassette.find import Span, asked_outside, record_span
     from quorum.replay.cassette.find import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.collector import gc_paused
@@ -79,6 +80,13 @@ def record(
         f"{len(asked.requests):,} questions answered by {calls:,} calls for ${cost:.6f};"
         f" {cassette} contains {len(asked.recorded):,} answers\n"
     )
+    exit_if_unanswered(asked)
+
+
+def exit_if_unanswered(asked: Asked) -> None:
+    """Print why questions have no answer and exit 1, if there are any."""
+    from quorum.replay.cassette.find import unanswered
+
     reasons = unanswered(asked)
     for reason in reasons:
         sys.stderr.write(f"quorum: {reason}\n")

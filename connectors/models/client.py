@@ -16,6 +16,7 @@ from quorum.connectors.archive.tidy import tidied
 from quorum.connectors.models.answers import UnfitError, parse
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.deadline import Calls
+from quorum.connectors.models.mask.question import scaled_back
 from quorum.connectors.models.prices import price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import CallError, Outcome, Provider, Reply, corrected, parameters_sha256
@@ -131,14 +132,16 @@ class ModelClient:
             self._emit(started)
             cost = worst
             begun = time.monotonic()
-            call = self._send_and_parse(rendered, correction, until - begun, worst)
+            call = self._send_and_parse(request, rendered, correction, until - begun, worst)
             cost = call.cost_usd
             self._emit(self._end_event(request, started, call, round((time.monotonic() - begun) * 1000)))
         finally:
             self._budget.settle(hold, cost)
         return call
 
-    def _send_and_parse(self, rendered: Rendered, correction: str, within_s: float, worst: Decimal) -> _Call:
+    def _send_and_parse(
+        self, request: VerdictRequested, rendered: Rendered, correction: str, within_s: float, worst: Decimal
+    ) -> _Call:
         """Make a call and parse its answer. If its token usage is unknown, the worst case is charged."""
         try:
             reply = self._calls.run(lambda: self._provider.call(rendered, correction, within_s), within_s)
@@ -148,7 +151,7 @@ class ModelClient:
             unknown = CallError("unavailable", f"the call failed by a {type(error).__name__}")
             return self._completed(unknown, unknown, "", worst)
         try:
-            result: Opinion | CallError = parse(reply.arguments)
+            result: Opinion | CallError = scaled_back(parse(reply.arguments), request)
         except UnfitError as unfit:
             result = CallError("unparsable", str(unfit), may_retry=True)
         return self._completed(result, reply, reply.text, worst, reply.arguments)

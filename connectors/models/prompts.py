@@ -15,6 +15,7 @@ from hashlib import sha256
 from itertools import accumulate
 from typing import Any, NamedTuple
 
+from quorum.connectors.models.mask.question import as_shown
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.prompts import SLOT, TEXTS, parts_of, slot_of
@@ -65,6 +66,7 @@ class Rendered(NamedTuple):
 
 def render(request: VerdictRequested) -> Rendered:
     """Return the prompt of a request: instruction and rules, then numbers and quoted texts."""
+    request = as_shown(request)
     instruction, question = parts_of(next(p.text for p in request.prompt if isinstance(p, InstructionPart)))
     price = next((part for part in request.prompt if isinstance(part, PricePart)), None)
     texts = [part for part in request.prompt if isinstance(part, TextPart)]

@@ -60,6 +60,13 @@ class InterruptedRecordingError(QuorumError):
     exit_code = 130
 
 
+def interrupted(answers: int, cassette: Path) -> InterruptedRecordingError:
+    """Return the error for a recording that was interrupted after this many answers."""
+    return InterruptedRecordingError(
+        f"interrupted: {answers:,} answers are kept in {cassette}; run the same command again to continue"
+    )
+
+
 def recorded_run(book: Book, archive: object, start_ns: int | None, end_ns: int | None) -> str:
     """Return the id of a book's recording over a time span. If interrupted, it resumes with the rest of its budget."""
     return sha256(repr((book.name, str(archive), start_ns, end_ns)).encode()).hexdigest()[:32]

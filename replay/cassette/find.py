@@ -25,7 +25,7 @@ from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.sources import archived_inputs, open_archive
-from quorum.replay.cassette.ask import InterruptedRecordingError, ModelClients, Recording, recorded_run
+from quorum.replay.cassette.ask import ModelClients, Recording, interrupted, recorded_run
 from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
 from quorum.replay.engine import Engine
@@ -152,10 +152,7 @@ def record_span(
             if not stopping.is_set():
                 recording.ask(requests, on_asked, stopping)
             if stopping.is_set():
-                raise InterruptedRecordingError(
-                    f"interrupted: {len(recording.asked.requests):,} answers are kept in"
-                    f" {cassette}; run the same command again to continue"
-                )
+                raise interrupted(len(recording.asked.requests), cassette)
         if ends and not recording.asked.failed:
             recording.complete()
         return recording.asked
@@ -199,7 +196,7 @@ def estimate(book: Book, span: Span, cassette: Path, on_progress: Callable[[Prog
     asked = load_asked(cassette)
     left = missing(book, span, RecordedVerdicts(), asked, on_progress, threading.Event())
     return [
-        _estimate(book, model, [one for one in left if one.model == model], asked.recorded)
+        estimate_of(book, model, [one for one in left if one.model == model], asked.recorded)
         for model in asked_outside(book)
     ]
 
@@ -209,7 +206,8 @@ def asked_outside(book: Book) -> list[str]:
     return [name for name in book.asked if book.models[name].is_outside]
 
 
-def _estimate(book: Book, model: str, left: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> Estimate:
+def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> Estimate:
+    """Return the tokens and cost of asking a model these questions."""
     settings = book.models[model]
     price = price_of(settings)
     sizes = [sent_bytes(render(one)) for one in left]

@@ -17,6 +17,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA
+from quorum.connectors.models.mask.question import BASE, masked_close, scaled
 from quorum.connectors.models.prompts import Rendered, render, sent_sha256
 from quorum.replay.log import JOURNAL, log_sha256_of
 from quorum.replay.newfolder import WRITING, NewFolder
@@ -107,7 +108,16 @@ def _of_run(run: RunDir) -> Iterator[Example]:
         request = requests.get(verdict.cause)
         if request is None:
             raise ArchiveError(f"{run.root}: the log lacks the question of verdict {verdict.id}; it may be truncated")
-        yield Example(request, verdict, outcomes.get(verdict.id), render(request))
+        yield Example(request, _on_shown_scale(verdict, request), outcomes.get(verdict.id), render(request))
+
+
+def _on_shown_scale(verdict: VerdictGiven, request: VerdictRequested) -> VerdictGiven:
+    """Return a verdict with its stop and target on the scale of the prompt, which may be masked."""
+    close = masked_close(request)
+    if close is None:
+        return verdict
+    stop, target = (each and round(scaled(each, close, BASE), 8) for each in (verdict.stop_price, verdict.target_price))
+    return msgspec.structs.replace(verdict, stop_price=stop, target_price=target)
 
 
 def _preference(example: Example) -> tuple[int, int, float, str]:

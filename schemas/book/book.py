@@ -62,6 +62,7 @@ from quorum.schemas.events.decisions import Mode
 from quorum.schemas.prompts import Prompt
 
 PromptVersion = Literal["v1", "v2"]
+_ProperName = Annotated[str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)")]
 
 
 class FeatureSettings(Section, frozen=True, kw_only=True):
@@ -157,6 +158,10 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """How long to wait for the screen before the others are asked; part of `deadline_s`."""
     sample: Annotated[int, within(0, 1_000_000, always=True)] = 0
     """Another number asks the same questions again, and a cassette keeps the answers of each number apart."""
+    mask: bool = False
+    """Hide names, dates and price levels from outside models, which may remember what came next."""
+    mask_names: Annotated[tuple[_ProperName, ...], Meta(max_length=100)] = ()
+    """More names that the mask removes from texts: companies, products, people."""
 
 
 class ConsensusSettings(Section, frozen=True, kw_only=True):

@@ -82,6 +82,8 @@ analysts:
   screen_deadline_s: 10  # then the others are asked; part of deadline_s
   prompt: null  # your own prompt file, or a built-in one: headlines, numbers
   sample: 0  # another number records a new set of answers to the same questions
+  mask: false  # hide names, dates and price levels from models (docs/masking.md)
+  mask_names: []  # more names to hide in texts
 
 consensus:
   agree: {agree}  # models that must agree; fewer give no signal

@@ -39,6 +39,10 @@ class InstructionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="
     text: Text
     sample: Count = 0
     """The book's `analysts.sample`. Models do not see it; it gives the prompt another hash, and so another answer."""
+    mask: bool = False
+    """Outside models see the other parts without names and dates, and with the last price scaled to 100."""
+    mask_names: Annotated[tuple[Name, ...], FEW] = ()
+    """More names that the mask removes from texts."""
 
 
 class PricePart(Record, frozen=True, kw_only=True, tag_field="part", tag="price"):

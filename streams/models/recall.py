@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.connectors.models.mask.question import masked_close
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.replay.cassette.gateway import parameters_of, verdict_id
 from quorum.schemas.base import NS_PER_MS
@@ -27,6 +28,8 @@ class Key(NamedTuple):
     model: str
     parameters_sha256: str
     sent_sha256: str
+    masked_close: float | None = None
+    """Masked questions at different prices can read the same, but the stop of one is wrong for the other."""
 
 
 class Recall:
@@ -54,7 +57,7 @@ class Recall:
             sent = sent_sha256(render(request))
         except Exception:  # noqa: BLE001 - this request fails when its model is asked, without affecting others
             return None
-        return Key(request.model, self._parameters[request.book][request.model], sent)
+        return Key(request.model, self._parameters[request.book][request.model], sent, masked_close(request))
 
     def add(self, key: Key, verdict: VerdictGiven) -> None:
         """Store an answer. One that repeats another is skipped: the original is stored."""

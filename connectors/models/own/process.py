@@ -20,8 +20,10 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
-from quorum.connectors.voters.protocol import Answer, no_opinion
+from quorum.connectors.models.mask.question import as_shown, scaled_back
+from quorum.connectors.voters.protocol import Answer, Failure, Opinion, no_opinion
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode
@@ -42,7 +44,12 @@ class ProcessVoter:
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         until = time.monotonic() + within_s - SPARE_S
         with self._turn:
-            return replace(self._answer(request, until), parameters_sha256=self._parameters)
+            answer = self._answer(as_shown(request), until)
+        try:
+            said = scaled_back(answer.said, request) if isinstance(answer.said, Opinion) else answer.said
+        except UnfitError as unfit:
+            said = Failure(reason="unparsable", detail=str(unfit))
+        return replace(answer, said=said, parameters_sha256=self._parameters)
 
     def close(self) -> None:
         """End the process, even in the middle of an answer."""

@@ -1,0 +1,1 @@
+"""Skill or memory: how much of a model's edge comes from having seen the period in training."""

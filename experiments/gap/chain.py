@@ -68,7 +68,10 @@ class Gap(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def split_gap(
-    run: Path, archive: Place | None = None, code: Collection[Code] = (), advance: Callable[[int], None] = lambda _: None
+    run: Path,
+    archive: Place | None = None,
+    code: Collection[Code] = (),
+    advance: Callable[[int], None] = lambda _: None,
 ) -> Gap:
     """Compare the export of a live book with its backtest on `archive`. `advance(1)` is called after each `Step`.
 
@@ -163,7 +166,7 @@ def _of_accounts(accounts: Mapping[Step, Account]) -> Iterator[str]:
             f"Some replays refused {len(refused):,} of the commands that the session followed, because their state"
             " differed. The effect shows in the step from which they are followed, not under decisions."
         )
-    if ended.profit != accounts[Step.PRICES].profit:
+    if ended.profit != accounts[Step.REJECTIONS].profit:
         yield (
             "The last step of fills is not split further: partial and missed fills, stops that triggered at other"
             " times, liquidations, outside trades, and delays that the reports do not show."

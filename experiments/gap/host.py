@@ -1,7 +1,7 @@
 """Runs one replay of the chain, from the session's first moment to its last.
 
 `replay.engine` cannot: it has one version of the settings, its own clock, and one order for events of the same time.
-For a plain backtest, the two are tested to place the same orders.
+For a plain backtest, the two are tested to make the same profit.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Host:
         self._reports = Reports(session)
         self._venue = Venue(session.book, self._reports, step)
         self._market, self._account = inputs.market(step), Account()
-        self._now, self._seq, self._pushed = session.start, 0, count()
+        self._now, self._ticked_at, self._seq, self._pushed = session.start, 0, 0, count()
         self._pending: list[tuple[int, int, int, Event]] = []
         self._confirmations: dict[tuple[str, str, str], str] = {}
         self._push(inputs.events(step))
@@ -59,7 +59,7 @@ class Host:
         lo, n = 0, len(self._market.frame)
         while lo < n and not self._running.is_retired:
             hi = min(n, lo + FRAME_ROWS)
-            market, rows = self._market.select(np.arange(lo, hi), self._desk.features.instruments)
+            market = self._market.select(np.arange(lo, hi), self._desk.features.instruments)
             changed_at = self._run_rows(market) or self._run_until(self._place_of(hi))
             lo = hi if changed_at is None else max(lo, self._market.count_before(*changed_at))
         while self._run_until(self._place_of(n)):
@@ -127,10 +127,9 @@ class Host:
 
     def _tick(self) -> None:
         name, now = self._running.name, self._now
-        tick = market_id(name, "clock", now)
-        self._ticks = self._ticks + 1 if tick == self._last_tick else 0  # a desk ignores an id that it has seen
-        self._last_tick = tick
-        self._process(ClockTicked(id=tick + "+" * self._ticks, key=name, occurred_at=now, observed_at=now))
+        again = f"/{self._seq}" if now == self._ticked_at else ""  # a desk ignores an id that it has seen
+        self._ticked_at = now
+        self._process(ClockTicked(id=market_id(name, "clock", now) + again, key=name, occurred_at=now, observed_at=now))
 
     def _process(self, event: Event) -> None:
         """Journal an input and let the desk respond."""
@@ -154,11 +153,12 @@ class Host:
         self._start_clock()
 
     def _fund(self, entry: FundingSettled | FundingPaid) -> Event:
-        is_real, k = self._session.has_real_funding and self._step >= Step.FUNDING, self._desk.features.index_of
+        """Simulate the payment for a rate, or scale the real venue's payment. Return the entry to journal."""
+        is_real = self._session.has_real_funding and self._step >= Step.FUNDING
         if isinstance(entry, FundingSettled):
             self._report([] if is_real else self._venue.on_funding(entry))
-        elif is_real and entry.key in k:
-            return self._venue.charge(entry, self._desk.portfolio.quantity(k[entry.key]))
+        elif is_real and (k := self._desk.features.index_of.get(entry.key)) is not None:
+            return self._venue.charge(entry, self._desk.portfolio.quantity(k))
         return entry
 
     def _confirm(self, command: TradeConfirmed | TradeDeclined) -> list[Event]:

@@ -28,15 +28,15 @@ class Market(NamedTuple):
             return lo
         return lo + int(self.ranks[lo : times.searchsorted(at, "right")].searchsorted(rank, "right"))
 
-    def select(self, rows: Ints, instruments: tuple[str, ...]) -> tuple[Market, Ints]:
-        """Return those of these rows that concern `instruments`, indexed by them, and the rows' positions here."""
+    def select(self, rows: Ints, instruments: tuple[str, ...]) -> Market:
+        """Return those of these rows that concern `instruments`, indexed by them."""
         frame = self.frame
         places = np.array([instruments.index(each) if each in instruments else -1 for each in frame.instruments])
         rows = rows[places[frame.instrument[rows]] >= 0]
         kind, instrument, number, occurred_at, observed_at = (column[rows] for column in frame.columns[:-1])
         ids = tuple(frame.ids[row] for row in rows.tolist()) if frame.ids else ()
         chosen = Frame(instruments, kind, places[instrument], number, occurred_at, observed_at, frame.values[rows], ids)
-        return Market(chosen, self.ranks[rows]), rows
+        return Market(chosen, self.ranks[rows])
 
 
 class Compared(msgspec.Struct, frozen=True):
@@ -77,7 +77,7 @@ def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
     times[ours], places[ours] = reference.observed_at[theirs], theirs
     moved = Frame(live.instruments, *live.columns._replace(observed_at=times), live.ids)
     different = int((live.values[ours] != reference.values[theirs]).any(axis=1).sum())
-    market, _ = ranked(moved).select(np.lexsort((places, times)), live.instruments)
+    market = ranked(moved).select(np.lexsort((places, times)), live.instruments)
     return market, Compared(len(ours), different, count - len(ours), len(live) - len(ours))
 
 

@@ -17,8 +17,8 @@ class Step(IntEnum):
     ORDER_DELAYS = auto()
     FEE_RATES = auto()
     FUNDING = auto()
-    REJECTIONS = auto()
     PRICES = auto()
+    REJECTIONS = auto()
     REPORTS = auto()
 
 
@@ -35,9 +35,10 @@ PARTS: dict[str, dict[Step, str]] = {
     },
     "fees": {Step.FEE_RATES: "fee rates", Step.FUNDING: "funding"},
     "fills": {
-        Step.REJECTIONS: "rejected orders",
         Step.PRICES: "fill prices",
+        Step.REJECTIONS: "rejected orders",
         Step.REPORTS: "all else in the venue's reports",
     },
 }
-"""Fees come before fills: a fee changes the size of later orders, which the recorded fills could not follow."""
+"""Fees come before fills: a fee changes the size of later orders, which the recorded fills could not follow.
+Prices come before rejections: a worse price moves a stop, after which the venue rejects the exit."""

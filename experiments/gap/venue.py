@@ -1,4 +1,4 @@
-"""The simulated exchange, made more like the session's venue with each step: delays, fees, rejections, prices."""
+"""The simulated exchange, made more like the session's venue with each step: delays, fees, prices, rejections."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.rules.money import ZERO, plain, quantize
+from quorum.agents.rules.order import PROTECTIVE
 from quorum.experiments.gap.session import Counterparts, Session, Timed, live_rank, nearest
 from quorum.experiments.gap.steps import Step
 from quorum.replay.engine import FILLS_RANK
@@ -27,6 +28,20 @@ from quorum.schemas.events.execution import (
 )
 
 
+class _Queue:
+    """Keeps an instrument's orders, or its fills, in order. An entry that overtook its exit would trip a breaker."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, tuple[tuple[int, int], bool]] = {}
+
+    def place(self, instrument: str, wanted: tuple[int, int], *, is_recorded: bool) -> tuple[int, int]:
+        """Return the time and rank of the next event. It overtakes the last only if both did so in the session."""
+        last, was_recorded = self._last.get(instrument, (wanted, True))
+        place = wanted if is_recorded and was_recorded else max(wanted, last)
+        self._last[instrument] = place, is_recorded
+        return place
+
+
 class Reports:
     """What the session's venue reported, looked up by the orders of one replay."""
 
@@ -45,7 +60,9 @@ class Reports:
                 self._answers[each.order].append(each)
                 if isinstance(each, OrderFilled):
                     self._fills.setdefault((each.key, each.liquidity), []).append(each)
-        self._answered = [order for order in session.orders if self._answers[order.id]]
+        self._answered = [each for each in session.orders if self._answers[each.id] and each.role not in PROTECTIVE]
+        """Orders that show the delay. An executor holds stops and targets back until their entry fills."""
+        self._outward, self._back = _Queue(), _Queue()
         self.held = {each.cause: each.quantity for each in session.derived(PositionChanged)}
         """The session's position after each booking."""
 
@@ -69,7 +86,10 @@ class Reports:
         if twin:
             self._twins[order.id] = twin.id
         delay, self._ways_back[order.id] = self._delays(twin or nearest(self._answered, order.observed_at), assumed_ns)
-        return delay
+        if order.role in PROTECTIVE or delay == self._end:
+            return delay
+        arrives_at, _ = self._outward.place(order.key, (order.observed_at + delay, 0), is_recorded=twin is not None)
+        return arrives_at - order.observed_at
 
     def cancel_delay(self, request: CancelRequested, assumed_ns: int) -> int:
         """Return how long a cancel takes. One that lost against a fill left no report, but came after that fill."""
@@ -95,10 +115,13 @@ class Reports:
     def timed(self, report: Event) -> Timed:
         """Return when the desk gets a report: when the session did, or else as late as the order's first one."""
         order = report.order if isinstance(report, OrderAnswer) else ""
-        for live in (self._by_id.get(report.id), *self.of(order)):
-            if live and type(live) is type(report) and live.occurred_at == report.occurred_at:
-                return live.observed_at, live_rank(live), report
-        return max(report.observed_at, report.occurred_at + self._ways_back.get(order, 0)), FILLS_RANK, report
+        alike = (each for each in (self._by_id.get(report.id), *self.of(order)) if type(each) is type(report))
+        live = next((each for each in alike if each and each.occurred_at == report.occurred_at), None)
+        usual_at = max(report.observed_at, report.occurred_at + self._ways_back.get(order, 0))
+        at, rank = (live.observed_at, live_rank(live)) if live else (usual_at, FILLS_RANK)
+        if isinstance(report, OrderFilled):
+            at, rank = self._back.place(report.key, (at, rank), is_recorded=live is not None)
+        return at, rank, report
 
 
 class Venue(SimulatedExchange):

@@ -22,6 +22,7 @@ class Voters:
 
     def __init__(self, session: Session) -> None:
         """Index the session's questions, and the first verdict on each."""
+        self._end = session.end
         self._requests = {request.id: request for request in session.derived(VerdictRequested)}
         self._verdicts = {each.cause: each for each in reversed(session.entries) if isinstance(each, Verdict)}
         self._alike: dict[tuple[str, ...], list[VerdictRequested]] = {}
@@ -41,7 +42,7 @@ class Voters:
         if voter is None:
             has_answer = live is not None and not isinstance(live, VerdictFailed)
             self.borrowed[step] += has_answer and not is_same
-            self.unanswered[step] += not has_answer
+            self.unanswered[step] += not has_answer and request.deadline_at <= self._end
             verdict = as_answer_to(live, request) if live else failed(request, "not_recorded", latency_ms)
         elif live and (is_same or isinstance(live, VerdictFailed)) and step >= _first_step(live):
             verdict = as_answer_to(live, request)

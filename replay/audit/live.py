@@ -129,7 +129,7 @@ def _repeat(running: RunningBook, journal: Path, span: _Span, log: CheckedLog) -
     """Feed a span to the agents, compare their events with the log, and return the `seq` of the last entry."""
     seq = span.first - 1
     try:
-        for entry in _read(journal):
+        for entry in read_journal(journal):
             if entry.seq < span.first:
                 continue
             if span.last is not None and entry.seq > span.last:
@@ -150,7 +150,7 @@ def _repeat(running: RunningBook, journal: Path, span: _Span, log: CheckedLog) -
 
 
 def _holds_settings(journal: Path) -> bool:
-    first = next(_read(journal), None)
+    first = next(read_journal(journal), None)
     return isinstance(first, BookChangeRequested)
 
 
@@ -172,7 +172,8 @@ def _is_software(line: bytes) -> bool:
     return line.startswith(b'{"type":"SoftwareChanged"')
 
 
-def _read(path: Path) -> Iterator[Event]:
+def read_journal(path: Path) -> Iterator[Event]:
+    """Yield the entries of a journal's file. Raises ArchiveError, with the line, at an invalid one."""
     with path.open("rb") as file:
         for number, line in enumerate(lines(file, path), 1):
             try:

@@ -319,7 +319,7 @@ class SimulatedExchange:
         """Fill as much of an order as the row, the position and the order's own limits allow."""
         request, instrument, costs = order.request, self._instruments[order.index], self._costs[order.index]
         at, observed_at = self._replies.times(hit, moment)
-        price = costs.price(request, hit, instrument.tick_size)
+        price = self._price(order, hit, at)
         allowed, reason = self._holdings.allowed(order, price, price_across(hit, moment, request.side))
         if not allowed:
             events.append(self._end(order, at, observed_at, reason))
@@ -340,7 +340,7 @@ class SimulatedExchange:
             side=request.side,
             quantity=quantity,
             price=plain(price),
-            fee=costs.fee(price, quantity, instrument.multiplier, hit.liquidity),
+            fee=self._fee(order, hit, at, price, quantity),
             leaves_quantity=order.open,
             liquidity=hit.liquidity,
         )
@@ -350,6 +350,13 @@ class SimulatedExchange:
             self._remove(order)
         elif quantity == allowed:
             events.append(self._end(order, at, observed_at, reason))
+
+    def _price(self, order: Working, hit: Hit, _at: int, /) -> Decimal:
+        """Return the price of a fill. `quorum gap` replaces this and `_fee` by those of a live session."""
+        return self._costs[order.index].price(order.request, hit, self._instruments[order.index].tick_size)
+
+    def _fee(self, order: Working, hit: Hit, _at: int, price: Decimal, quantity: Decimal, /) -> Decimal:
+        return self._costs[order.index].fee(price, quantity, self._instruments[order.index].multiplier, hit.liquidity)
 
     # Funding, cancels and expiries
 

@@ -1,0 +1,118 @@
+"""Plays a live session with planted effects, one event at a time and without Kafka. It shares no code with the gap."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from decimal import Decimal
+from heapq import heappop, heappush
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from quorum.agents.frame import Frame
+from quorum.agents.running import RunningBook
+from quorum.connectors.voters import VOTERS
+from quorum.replay.cassette.gateway import answered
+from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, RANK_OF
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.log import FileLog
+from quorum.schemas.base import E, Event, market_id
+from quorum.schemas.book.book import Book, book_of, settings_of
+from quorum.schemas.codec import encode
+from quorum.schemas.events.control import BookChangeRequested, ClockTicked
+from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
+from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.strategies.runtime import live
+
+
+@dataclass
+class Planted:
+    """How a session differs from its backtest."""
+
+    extra: Iterable[Event] = ()
+    venue: dict[str, Any] = field(default_factory=dict)
+    """The venue's true settings."""
+    arriving: Callable[[Any], Event | None] = lambda event: event
+    """Changes or drops an input on its way to the journal."""
+    leaving: Callable[[Any], Event] = lambda event: event
+    """Changes one of the desk's events on its way out. If it returns an input, that is journaled."""
+    clock_lag_ns: int = 0
+
+
+def command(kind: type[E], at: int, **fields: Any) -> E:
+    fields["operator"] = "ann"
+    return kind(id=f"{kind.__name__}/{at}", key="btc", occurred_at=at, observed_at=at, **fields)
+
+
+class Played:
+    """A session that is written to a folder as `quorum export` would write it."""
+
+    def __init__(self, out: Path, book: Book, events: list[Event], planted: Planted) -> None:
+        self._book, self._planted, self._log = book, planted, FileLog(out)
+        self._running, self._exchange = RunningBook(book.name, None, live(book.code)), SimulatedExchange(book)
+        self._pending: list[tuple[int, int, int, Event]] = []
+        self._pushed, self._seq, self._now = count(), count(1), events[0].observed_at
+        self._push([command(BookChangeRequested, self._now, settings=settings_of(book)), *events, *planted.extra])
+        self._push([self._clock(end := events[-1].observed_at + 1)])
+        self._run_until((end + 1, 0))
+        self._log.close()
+        (out / "book.json").write_bytes(encode(self._book))
+        assert self._running.desk
+        self.profit: Decimal = self._running.desk.portfolio.equity() - self._book.cash
+
+    def _clock(self, at: int) -> Event:
+        return ClockTicked(id=market_id("btc", "clock", at), key="btc", occurred_at=at, observed_at=at)
+
+    def _run_until(self, end: tuple[int, int]) -> None:
+        while self._pending:
+            clock = self._running.due + self._planted.clock_lag_ns, CLOCK_RANK
+            due = min(self._pending[0][:2], clock, (self._exchange.due, FILLS_RANK))
+            if due >= end:
+                return
+            if due == (self._exchange.due, FILLS_RANK):
+                self._push(self._exchange.on_time(due[0]))
+                continue
+            event = self._clock(due[0]) if due == clock else heappop(self._pending)[3]
+            instruments = tuple(each.id for each in self._book.instruments)
+            if type(event) in MARKET_EVENTS and event.key in instruments:
+                self._push(self._exchange.on_row(Frame.of_events([event], instruments), 0))
+                self._run_until(due)
+            elif isinstance(event, FundingSettled):
+                self._push(self._exchange.on_funding(event))
+            self._journal(event)
+
+    def _journal(self, event: Event) -> None:
+        self._now = max(self._now, event.observed_at)
+        entry = replace(event, book="btc", seq=next(self._seq), observed_at=self._now)
+        self._log.journal(entry)
+        before = self._book
+        for each in list(self._running.process([entry])):
+            self._log.derived(each)
+            self._send(self._planted.leaving(each))
+        if self._book is not before:
+            self._journal(replace(self._clock(self._now), id=f"clock/{entry.seq}"))
+
+    def _send(self, event: Event) -> None:
+        if isinstance(event, BookChanged):
+            book, state = book_of(event.settings), self._exchange.snapshot()
+            self._exchange = SimulatedExchange(replace(book, venue=replace(book.venue, **self._planted.venue)))
+            self._exchange.restore(state)
+            self._book = replace(book)
+        elif isinstance(event, OrderRequested):
+            self._push(self._exchange.submit(event))
+        elif isinstance(event, CancelRequested):
+            self._push(self._exchange.cancel(event))
+        elif isinstance(event, VerdictRequested):
+            self._push([answered(event, VOTERS["trend"].answer(event, 1), self._book.models[event.model].latency_ms)])
+        elif type(event) in RANK_OF:
+            self._push([event])
+
+    def _push(self, events: Iterable[Event]) -> None:
+        for event in filter(None, map(self._planted.arriving, events)):
+            rank = CLOCK_RANK if isinstance(event, ClockTicked) else RANK_OF[type(event)]
+            heappush(self._pending, (event.observed_at, rank, next(self._pushed), event))

@@ -16,6 +16,7 @@ from quorum.agents.rules.money import ZERO, plain
 from quorum.experiments.gap.session import Counterparts
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import RuleFailed
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested, forced_by
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
@@ -60,18 +61,21 @@ class Account:
         self.positions: dict[str, PositionChanged] = {}
         self.refused: set[str] = set()
         """Ids of the commands that had no effect."""
+        self.has_rule_failed = False
         self.units: dict[str, Decimal] = {}
         """Last value of one unit, by instrument."""
         self.profit = ZERO
         """Equity less the money paid in."""
 
     def note(self, emitted: Iterable[Event]) -> None:
-        """Record orders, positions and refusals."""
+        """Record orders, positions, failures and refusals."""
         for event in emitted:
             if isinstance(event, OrderRequested):
                 self.orders[event.id] = event
             elif isinstance(event, PositionChanged):
                 self.positions[event.instrument] = event
+            elif isinstance(event, RuleFailed):
+                self.has_rule_failed = True
             elif isinstance(event, BookChangeRefused):
                 self.refused.add(event.cause)
             elif isinstance(event, AlertRaised) and event.refuses:

@@ -161,6 +161,8 @@ def _of_inputs(session: Session, compared: Compared | None, voters: Voters) -> I
 
 def _of_accounts(accounts: Mapping[Step, Account]) -> Iterator[str]:
     ended = accounts[Step.REPORTS]
+    if failed := [step.name.lower() for step in Step if accounts[step].has_rule_failed]:
+        yield f"The book's rule failed, and gave no more signals, in these replays: {', '.join(failed)}."
     if refused := {command for account in accounts.values() for command in account.refused} - ended.refused:
         yield (
             f"Some replays refused {len(refused):,} of the commands that the session followed, because their state"

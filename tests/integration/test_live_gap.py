@@ -6,6 +6,7 @@ import math
 import sys
 import time
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -66,7 +67,10 @@ def test_each_planted_effect_shows_in_its_own_part(kafka: Kafka, tmp_path: Path)
     try:
         session.start("live")
         session.wait_for_clocks(book := load_book(path))
-        ticks = list(feed(session))
+        feeding = feed(session)
+        ticks = list(islice(feeding, 2))
+        session.wait_until_processed(book)  # the desk may have to compile its kernels
+        ticks += feeding
         session.wait_until_settled(book)
     finally:
         session.close()

@@ -1,7 +1,7 @@
 """Turns the answers of the book's `@model` into `PositionWanted`. The model runs elsewhere; its file is never loaded.
 
-Only an answer that turns to another side changes what is wanted, so a replay may leave out the others. A live answer
-expires, so a model that falls silent opens nothing.
+Only an answer with another side or, with `exits.follow_rule`, another size changes what is wanted, so a replay may
+leave out the others. A live answer expires, so a model that falls silent opens nothing.
 """
 
 from __future__ import annotations

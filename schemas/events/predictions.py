@@ -10,7 +10,7 @@ class PositionPredicted(Event, frozen=True, kw_only=True):
     """The book's `@model` answered for a bar of the instrument `key`.
 
     `cause` is the market event that closed the bar, and `occurred_at` is when that was observed. A live journal has an
-    answer for every bar; that of a replay only those that turn to another side.
+    answer for every bar; that of a replay only those that change what is wanted.
     """
 
     model_sha256: Name

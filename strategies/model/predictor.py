@@ -79,9 +79,11 @@ class BatchPredictor:
         self.fitted = Fitted(code, self.features, _original)
         self._author, self._spots = Author(book, code), spots
         self._sides = np.full(len(book.instruments), np.nan)
+        """The last answers' signs or, if the book follows their sizes, the answers themselves."""
+        self._follows_size = book.exits.follow_rule
 
     def answers(self, frame: Frame) -> list[Prediction]:
-        """Return the answers that turn to another side, or only a failure: no answer of a faulty batch is traded."""
+        """Return the answers that change what is wanted, or only a failure: no answer of a faulty batch is traded."""
         failed_at = 0
         try:
             rows = complete(self.features.advance(frame))
@@ -103,7 +105,7 @@ class BatchPredictor:
         for k, before in enumerate(self._sides):
             own = np.flatnonzero(rows[:, b.INSTRUMENT] == k)
             own = own[np.diff(rows[own, b.ROW], append=np.inf) != 0]  # of bars that close together, the last counts
-            sides = np.append(before, np.sign(positions[own]))
+            sides = np.append(before, positions[own] if self._follows_size else np.sign(positions[own]))
             is_turn[own], self._sides[k] = sides[1:] != sides[:-1], sides[-1]
         rows, positions = rows[is_turn], positions[is_turn]
         times = frame.observed_at[rows[:, b.ROW].astype(np.int64)] + LATENCY_NS

@@ -191,6 +191,11 @@ class TradingWatch:
         """Whether any order was filled."""
         return self._last_fill > 0
 
+    @property
+    def why_halted(self) -> str:
+        """Why the book opens nothing until an operator acts; empty if it is not halted."""
+        return min(self._halts.values()).why if self._halts else ""
+
     def stopped_at(self, start: int, end: int) -> int | None:
         """Return when a stopped book became flat, `end` if it never did, or None if it could trade on."""
         halt = self._halt(start, end)

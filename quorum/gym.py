@@ -1,0 +1,11 @@
+"""Importing this registers Quorum's environments with Gymnasium. See docs/gymnasium.md."""
+
+from gymnasium import register
+
+for _name, _continuous in (("quorum/Trading-v0", False), ("quorum/TradingContinuous-v0", True)):
+    register(
+        _name,
+        entry_point="quorum.research.gym:make",
+        vector_entry_point="quorum.research.gym:make_vec",
+        kwargs={"continuous": _continuous},
+    )

@@ -14,7 +14,7 @@ import typer
 from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
-from quorum.cli.experiments import attribution, experiment, gap, ledger, luck, recall
+from quorum.cli.experiments import attribution, experiment, gap, imported, ledger, luck, recall
 from quorum.cli.lessons import commands as lessons
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
@@ -45,6 +45,7 @@ sweep.register(app)
 luck.register(app)
 experiment.register(app)
 compare.register(app)
+imported.register(app)
 whatif.register(app)
 ledger.register(app)
 attribution.register(app)

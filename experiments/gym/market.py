@@ -72,4 +72,6 @@ def _joined(frames: Sequence[Frame]) -> Frame:
     columns = zip(*(frame.columns for frame in frames), strict=True)
     kind, instrument, number, occurred_at, observed_at, values = (np.concatenate(parts) for parts in columns)
     ids = tuple(chain.from_iterable(frame.ids or ("",) * len(frame) for frame in frames))
-    return Frame(frames[0].instruments, kind, instrument, number, occurred_at, observed_at, values, ids if any(ids) else ())
+    return Frame(
+        frames[0].instruments, kind, instrument, number, occurred_at, observed_at, values, ids if any(ids) else ()
+    )

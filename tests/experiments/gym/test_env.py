@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import fsum
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from gymnasium.utils.env_checker import check_env, data_equivalence
 
 import quorum
 import quorum.gym
+from examples.policy import main as train_example
 from quorum.replay.report.compare import Finished
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.schemas.errors import QuorumError
@@ -129,7 +131,9 @@ def test_shows_vetted_texts_only_after_they_arrive(tmp_path: Path) -> None:
         "time,source,title\n2024-01-01T01:45:01Z,wire,Strong profit of €5 \N{ROCKET}\n2024-01-01T01:50:00Z,spam,Buy\n"
     )
     for kind, option, value in (("bars", "--instrument", str(BTC["id"])), ("news", "--key", "BTC")):
-        assert not commands.quorum("import", kind, tmp_path / f"{kind}.csv", option, value, "--into", tmp_path / "a").code
+        assert not commands.quorum(
+            "import", kind, tmp_path / f"{kind}.csv", option, value, "--into", tmp_path / "a"
+        ).code
     env = make(archive=tmp_path / "a", text={"sources": ["wire"], "window_min": 60})
     seen = [step[0] for step in play(env, lambda _: FLAT)]  # from 01:41 on
     assert [each["news"] for each in seen] == [""] * 5 + ["Strong profit of €5 ?"] * 60 + [""] * 15
@@ -179,7 +183,8 @@ def test_vector_equals_single_environments(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "action"), [(DISCRETE, -1), (DISCRETE, 0.5), (CONTINUOUS, [np.nan]), (CONTINUOUS, [2]), (CONTINUOUS, [0, 0])]
+    ("name", "action"),
+    [(DISCRETE, -1), (DISCRETE, 0.5), (CONTINUOUS, [np.nan]), (CONTINUOUS, [2]), (CONTINUOUS, [0, 0])],
 )
 def test_refuses_an_action_outside_the_space(name: str, action: object) -> None:
     with pytest.raises(InvalidAction, match="an action is"):
@@ -200,3 +205,13 @@ def test_refuses_an_action_outside_the_space(name: str, action: object) -> None:
 def test_refuses_unusable_arguments(arguments: dict[str, Any], words: str) -> None:
     with pytest.raises(QuorumError, match=words):
         make(**arguments)
+
+
+def test_the_example_reports_on_held_out_days(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    make_vec = partial(gymnasium.make_vec, end="2024-01-01T04:00")
+    monkeypatch.setattr(gymnasium, "make_vec", make_vec)
+    monkeypatch.setattr("sys.argv", "policy.py --rounds 1 --bar-s 60 --split 2024-01-01T02:00".split())
+    train_example()
+    assert "no evidence of an edge" in capsys.readouterr().out

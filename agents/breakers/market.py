@@ -21,8 +21,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.decisions import Breaker
 
-ROWS_AHEAD = 256
-"""Rows that are checked before a scan. A scan that stops earlier wastes the rest of this work."""
+MIN_ROWS_AHEAD, MAX_ROWS_AHEAD = 256, 32_768
+"""Rows that are checked before a scan: twice as many as the last one took. A scan that stops earlier wastes that."""
 
 
 class MarketState(State, kw_only=True):
@@ -64,6 +64,9 @@ class MarketWatch(Agent[MarketState]):
         self.limits = np.array([book.breakers.limit(rule) or inf for rule in self.rules], np.float64)
         shape = n, len(self.rules)
         self._found = Breaches(self.limits, np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape))
+        self._rows_ahead = MIN_ROWS_AHEAD
+        self._checked: tuple[int, Windows] | None = None
+        """Where `next_row` ended and the windows at that row, if nothing tripped."""
 
     def adapt(self, before: Book) -> None:
         """Keep the loss the same in percent when cash is deposited or withdrawn. Start a new window empty."""
@@ -95,15 +98,32 @@ class MarketWatch(Agent[MarketState]):
     def next_row(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the first row from `lo` on that trips a breaker or was not checked. No state changes."""
         copies = Windows._make(array.copy() for array in self._windows())
-        return self._measure(frame, lo, min(hi, lo + ROWS_AHEAD), copies)
+        hi = min(hi, lo + self._rows_ahead)
+        row = self._measure(frame, lo, hi, copies)
+        self._checked = (hi, copies) if row == hi else None
+        return row
+
+    def pass_rows(self, frame: Frame, lo: int, hi: int) -> None:
+        """Apply the rows that a scan took, of those that `next_row` has just checked."""
+        self._rows_ahead = min(max(2 * (hi - lo), MIN_ROWS_AHEAD), MAX_ROWS_AHEAD)
+        if self._checked and self._checked[0] == hi:
+            for array, checked in zip(self._windows(), self._checked[1], strict=True):
+                array[:] = checked
+            self._note_breaches()
+        elif lo < hi:
+            self.advance(frame, lo, hi)
 
     def advance(self, frame: Frame, lo: int, hi: int) -> bool:
         """Apply rows of which only the last may trip a breaker. Return whether it does; `trip` must then follow."""
-        trips, found = self._measure(frame, lo, hi, self._windows()) < hi, self._found
+        trips = self._measure(frame, lo, hi, self._windows()) < hi
+        self._note_breaches()
+        return trips
+
+    def _note_breaches(self) -> None:
+        found = self._found
         for cell, trip in self._open():
             if found.at[cell]:
                 trip.again = found.at.item(cell), found.values.item(cell)
-        return trips
 
     def trip(self, event: Event) -> list[Event]:
         """Trip the breakers whose limits `event`, the row that was just applied, has broken."""
@@ -115,7 +135,7 @@ class MarketWatch(Agent[MarketState]):
 
     def _windows(self) -> Windows:
         state = self.state
-        return Windows(state.moves, state.prices, state.seen, state.equities, state.equity)
+        return Windows(state.moves, state.prices, state.seen, state.equities.reshape(1, RING), state.equity)
 
     def _open(self) -> Iterable[tuple[tuple[int, int], Trip]]:
         """Yield this agent's open breakers, each with its row and column."""

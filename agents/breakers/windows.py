@@ -9,6 +9,9 @@ from __future__ import annotations
 from math import inf
 from typing import NamedTuple
 
+from numpy import full
+
+from quorum.agents.agent import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
 from quorum.agents.rules.kernels import inlined, kernel
 from quorum.agents.rules.limits import equity_with, fall_pct, is_later, is_whole
@@ -41,54 +44,49 @@ class Breaches(NamedTuple):
     values: Floats
 
 
-@kernel
-def remember(ring: Floats, slot: int, high: float, low: float) -> None:
-    """Add a high and a low to a slot, unless the ring has moved past it."""
+@inlined
+def remember(rings: Floats, k: int, slot: int, high: float, low: float) -> None:
+    """Add a high and a low to a slot of the `k`-th ring, unless the ring has moved past it."""
     j = 3 * (slot % (PARTS + 1))
-    if ring[j] < slot:
-        ring[j], ring[j + 1], ring[j + 2] = slot, high, low
-    elif ring[j] == slot:
-        ring[j + 1], ring[j + 2] = max(ring[j + 1], high), min(ring[j + 2], low)
+    held, highest, lowest = rings[k, j], rings[k, j + 1], rings[k, j + 2]
+    if held < slot:
+        held, highest, lowest = slot, high, low
+    elif held == slot:
+        highest, lowest = max(highest, high), min(lowest, low)
+    rings[k, j], rings[k, j + 1], rings[k, j + 2] = held, highest, lowest
 
 
 @kernel
-def extremes(ring: Floats, slot: int, value: float) -> tuple[float, float]:
-    """Return the highest and the lowest of `value` and the window that ends with `slot`."""
+def extremes(rings: Floats, k: int, slot: int, last: int, value: float) -> tuple[float, float]:
+    """Return the highest and the lowest of `value` and all windows that end with a slot from `slot` to `last`."""
     high = low = value
     for j in range(0, RING, 3):
-        if slot - PARTS <= ring[j] <= slot:
-            high, low = max(high, ring[j + 1]), min(low, ring[j + 2])
+        if slot - PARTS <= rings[k, j] <= last:
+            high, low = max(high, rings[k, j + 1]), min(low, rings[k, j + 2])
     return high, low
 
 
 @kernel
-def move_pct(ring: Floats, began: int, ended: int, prices: tuple[float, float, float, float]) -> float:
-    """Add a bar, given by its slots, and return the largest fall or rise within the window that ends in this bar.
+def move_pct(rings: Floats, k: int, slot: int, prices: tuple[float, float, float, float]) -> float:
+    """Return the largest fall or rise within the window that ends in a new bar.
 
     A tick is a bar with one price. A bar does not say whether its high or its low came first, so its range counts as
     a fall, which is the smaller percentage.
     """
     first, high, low, close = prices
-    highest, lowest = extremes(ring, ended, first)
-    remember(ring, began, high, low)
-    remember(ring, ended, close, close)
+    highest, lowest = extremes(rings, k, slot, slot, first)
     return max(fall_pct(low, max(highest, high)), -fall_pct(high, lowest), -fall_pct(close, low))
 
 
-@kernel
-def loss_pct(ring: Floats, last: Floats, now: int, equity: float) -> float:
-    """Add the book's equity, and return how far it is below the highest of the last 24 hours."""
-    slot = now // (NS_PER_DAY // PARTS)
-    remember(ring, slot, max(equity, last[0]), equity)  # the last equity held until now, even over a weekend
-    last[0] = equity
-    return fall_pct(equity, extremes(ring, slot, equity)[0])
-
-
 @inlined
+def is_calm(high: float, low: float, limit_pct: float) -> bool:
+    """Return whether no fall or rise between these bounds can break a limit, with room to spare for rounding."""
+    return 100.001 * (high - low) < limit_pct * low
+
+
+@kernel
 def is_new_breach(breaches: Breaches, k: int, column: int, now: int, value: float) -> bool:
-    """Record a value if it is beyond its limit, and return whether that trips a breaker."""
-    if value <= breaches.limits[column]:
-        return False
+    """Record a value that is beyond its limit, and return whether that trips a breaker."""
     breaches.at[k, column], breaches.values[k, column] = now, value
     return not breaches.is_open[k, column]
 
@@ -97,25 +95,47 @@ def is_new_breach(breaches: Breaches, k: int, column: int, now: int, value: floa
 def measure(
     frame: Columns, lo: int, hi: int, windows: Windows, slot_ns: int, exposures: Floats, cash: float, found: Breaches
 ) -> int:
-    """Apply rows up to and including the first that trips a breaker. Return its index, or `hi` if none does."""
+    """Apply rows up to and including the first that trips a breaker. Return its index, or `hi` if none does.
+
+    Searching a ring costs far more than the rest. So each search leaves bounds on all later windows, each row widens
+    them, and the next search comes when they no longer rule out a breach. A call starts without bounds.
+    """
     kind, instrument, _, occurred_at, observed_at, values = frame
     moves, prices, seen, equities, last = windows
+    max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
+    bounds = full((len(prices), 3), inf)  # the slot from which they hold, the high and the low
+    peak_from, peak = NEVER, inf
     for i in range(lo, hi):
         k, now, trips = instrument[i], observed_at[i], False
         began = ended = min(occurred_at[i], now)  # a time in the future would block its slot
         price = 0.5 * (values[i, 0] + values[i, 1]) if kind[i] == QUOTE else values[i, 0]
-        bar = price, price, price, price
+        first = high = low = close = price
         if kind[i] == BAR:
-            began, bar = ended - int(values[i, 5]), (price, values[i, 1], values[i, 2], values[i, 3])
-            price = values[i, 3] if ended >= seen[k, 1] else prices[k]
+            began, high, low, close = ended - int(values[i, 5]), values[i, 1], values[i, 2], values[i, 3]
+            price = close if ended >= seen[k, 1] else prices[k]
         elif kind[i] == QUOTE:
-            trips = is_new_breach(found, k, SPREAD, now, 10_000.0 * (values[i, 1] - values[i, 0]) / price)
-        if found.limits[MOVE] < inf:
-            trips |= is_new_breach(found, k, MOVE, now, move_pct(moves[k], began // slot_ns, ended // slot_ns, bar))
+            spread = 10_000.0 * (values[i, 1] - values[i, 0]) / price
+            trips = spread > max_spread and is_new_breach(found, k, SPREAD, now, spread)
+        if max_move < inf:
+            slot = ended // slot_ns
+            top, bottom = max(bounds[k, 1], high), min(bounds[k, 2], low)
+            if slot < bounds[k, 0] or not is_calm(top, bottom, max_move):
+                move = move_pct(moves, k, slot, (first, high, low, close))
+                trips |= move > max_move and is_new_breach(found, k, MOVE, now, move)
+                bounds[k, 0], (top, bottom) = slot, extremes(moves, k, slot, NEVER, first)
+            bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
+            remember(moves, k, began // slot_ns, high, low)
+            remember(moves, k, slot, close, close)
         whole = is_whole(k, now, seen, exposures)
-        if found.limits[LOSS] < inf and (whole or is_later(now, seen, seen[k, 0])):
+        if max_loss < inf and (whole or is_later(now, seen, seen[k, 0])):
             equity = equity_with(k, price if whole else prices[k], prices, exposures, cash)
-            trips |= is_new_breach(found, 0, LOSS, now, loss_pct(equities, last, now, equity))
+            slot, held = now // (NS_PER_DAY // PARTS), max(equity, last[0])
+            remember(equities, 0, slot, held, equity)  # the last equity held until now, even over a weekend
+            last[0], peak = equity, max(peak, held)
+            if slot < peak_from or not is_calm(peak, equity, max_loss):
+                loss = fall_pct(equity, extremes(equities, 0, slot, slot, equity)[0])
+                trips |= loss > max_loss and is_new_breach(found, 0, LOSS, now, loss)
+                peak_from, peak = slot, extremes(equities, 0, slot, NEVER, equity)[0]
         prices[k], seen[k, 0], seen[k, 1] = price, now, max(ended, seen[k, 1])
         if trips:
             return i

@@ -183,7 +183,7 @@ class BulkDesk(ABC):
         if rule:
             rule.ahead.advance(stop)
         if self.market_watch:
-            self.market_watch.advance(frame, lo, stop)
+            self.market_watch.pass_rows(frame, lo, stop)
         if noted or self.notes.ticks:
             self.notes, self.offset = self._noted(noted), self.outcomes.excursions.queued - stop
             if noted and self.notes.ticks[-1].at >= day_at:

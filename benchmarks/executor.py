@@ -22,13 +22,14 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=5000, help="number of sessions")
     parser.add_argument("--first", type=int, default=0, help="seed of the first")
     parser.add_argument("--exits", action="store_true", help="also move stops, take profits in parts and add")
+    parser.add_argument("--collars", action="store_true", help="send entries as limit orders at a price collar")
     options = parser.parse_args()
     logging.disable(logging.WARNING)
     counts: Counter[str] = Counter()
     longest: dict[str, float] = {}
     failed, started = 0, time.process_time()
     for seed in range(options.first, options.first + options.seeds):
-        session = Session(seed, exits=options.exits)
+        session = Session(seed, exits=options.exits, collars=options.collars)
         try:
             session.run()
         except AssertionError as error:

@@ -66,8 +66,8 @@ class _FreezingVenue(DirectVenue):
 
 
 class Session:
-    def __init__(self, seed: int, *, exits: bool = False) -> None:
-        """With `exits`, votes open the positions, and the desk manages them."""
+    def __init__(self, seed: int, *, exits: bool = False, collars: bool = False) -> None:
+        """With `exits`, votes open the positions, and the desk manages them. `collars` limit the entries."""
         random = self.random = Random(seed)
         kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
         markets = [market_of(kind, base) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
@@ -93,6 +93,8 @@ class Session:
             book["strategy"] |= {"stop_atr": 3, "target_atr": None}
             book["exits"] |= {"max_hold_min": 1, "trail_atr": 2, "trail_pct": None, "break_even_atr": None}
             self.trade_rate = 0.03
+        self.collar_bps = random.choice((2, 10, 50)) if collars else None
+        book["risk"] = book.get("risk", {}) | {"collar_last_bps": self.collar_bps}
         self.world = World(self.engine, venue, self.clock.advance, account, **book)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
         self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
@@ -135,6 +137,23 @@ class Session:
         self.counts.update(faults=self.wire.struck.total())
         self.counts.update(order.exit_kind for order in world.written(OrderRequested) if order.exit_kind)
         self.counts.update("adds" for approval in world.written(TradeApproved) if approval.adds_to)
+        if self.collar_bps:
+            self._check_collars(Decimal(self.collar_bps) / 10_000)
+
+    def _check_collars(self, collar: Decimal) -> None:
+        """Check every fill of an entry against the last price at the entry's approval."""
+        last: dict[str, Decimal] = {}
+        approved_at: dict[str, Decimal] = {}
+        for event in self.world.decisions:
+            if isinstance(event, TradeApproved) and not event.reduce_only:
+                last[event.key] = self.world.last_prices[event.id]
+            elif isinstance(event, OrderRequested) and event.role == "entry":
+                approved_at[event.id] = last[event.key]
+        for fill in self.world.written(OrderFilled):
+            if price := approved_at.get(fill.order):
+                worse = fill.price - price if fill.side == "buy" else price - fill.price
+                assert worse <= price * collar, f"an entry at {price} filled outside its collar, at {fill.price}"
+                self.counts["fills within a collar"] += 1
 
     def _crash(self) -> None:
         """Check that a fall through every stop closes long positions, however small their lots are."""

@@ -55,3 +55,11 @@ def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.Monke
 
 def test_a_stop_does_not_close_the_lot_of_a_slice_that_filled_unseen() -> None:
     Session(3727).run()
+
+
+@pytest.mark.parametrize("exits", [False, True])
+def test_entries_fill_only_within_their_collars(*, exits: bool) -> None:
+    sessions = [Session(seed, exits=exits, collars=True) for seed in range(12)]
+    for session in sessions:
+        session.run()
+    assert sum(session.counts["fills within a collar"] for session in sessions) > 50

@@ -14,10 +14,12 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
 from quorum.streams.executor.driver import Driver
 from tests.agents.builders import T0, make_book
+from tests.agents.scene import all_of
 
 E = TypeVar("E", bound=Event)
 PLENTY = Decimal(10_000_000)
@@ -97,6 +99,8 @@ class World:
             {"id": key, "lot_size": str(m.lot_size), "tick_size": str(m.tick_size), "multiplier": str(m.multiplier)}
             for key, m in self.markets.items()
         ]
+        self.last_prices: dict[str, Decimal] = {}
+        """The desk's last price at each approval."""
         risk = {"manual_trades": True} | book.pop("risk", {})
         self.desk = Desk(make_book(instruments, models=book.pop("models", 0), cash=str(PLENTY), risk=risk, **book))
         for minutes in range(4, 0, -1):
@@ -121,6 +125,9 @@ class World:
     def _decide(self, event: Event) -> None:
         decided = self.desk.apply(event)
         self.decisions += decided
+        for approval in all_of(TradeApproved, decided):
+            price = self.desk.portfolio.prices[self.desk.portfolio.index_of[approval.key]]
+            self.last_prices[approval.id] = Decimal(str(price))
         self.orders += [each for each in decided if isinstance(each, Request)]
 
     def restart(self) -> None:

@@ -1,0 +1,73 @@
+"""A paper book with exits, pre-trade checks, a closing breaker and a memory survives the death of its desk."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import yaml
+
+from quorum.cli.book.files import load_book
+from quorum.schemas.codec import decode_own
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.trades import TradeClosed
+from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
+from tests.agents.builders import BTC, TRADING_RULES, bar
+from tests.agents.scene import all_of
+from tests.cli.commands import quorum
+from tests.integration.session import Session
+
+BOOK = {
+    "name": "btc",
+    "instruments": [{"id": BTC, **TRADING_RULES}],
+    "features": {"ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
+    "strategy": {"rule": "ema_cross", "stop_atr": 5},
+    "exits": {"trail_atr": 5, "take_profits": [{"at_atr": 3, "close_pct": 25}], "add_every_atr": 1, "max_adds": 1},
+    "risk": {"max_order_delay_s": 600, "collar_last_bps": 200, "max_net_exposure_pct": 12, "min_cash_pct": 0},
+    "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
+    "rag": {},
+    "venue": {"latency_ms": 5},
+}
+BEFORE = [(97, 98, 99, 100), (100, 100), (103,), (103, 103)]
+AFTER = [(108,), (108, 108), (130,), (130, 130)]
+"""Orders reach the venue between two groups of prices. 130 is a fast move only from a low before the restart."""
+
+
+def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(ENVIRONMENT + "BOOTSTRAP", kafka.bootstrap)
+    monkeypatch.setenv(ENVIRONMENT + "NAMESPACE", kafka.namespace)
+    path, run = tmp_path / "btc.yaml", tmp_path / "run"
+    path.write_text(yaml.safe_dump(BOOK))
+    book, minutes = load_book(path), iter(range(1, 100))
+    prelude = "from quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
+    with closing(Session(kafka, tmp_path, prelude)) as session:
+        session.books = [path]
+        for role in ("sequencer", "executor"):
+            session.start("worker", role, "--worker", role)
+        for groups in (BEFORE, AFTER):
+            desk = session.start("worker", "desk", "--worker", "desk")
+            session.wait_for_clocks(book)
+            for prices in groups:
+                session.send_events(bar(next(minutes), float(x), x + 1.0, x - 1.0, volume=1e6) for x in prices)
+                session.wait_until_settled(book)
+            if groups is BEFORE:
+                session.kill(desk)
+        assert quorum("export", "btc", "--out", run).code == 0
+    audit = quorum("audit", run)
+    assert audit.code == 0, audit
+
+    log = [decode_own(line) for file in (run / "log").glob("*.jsonl") for line in file.read_bytes().splitlines()]
+    entry, add = (each for each in all_of(TradeApproved, log) if not each.reduce_only)
+    assert "collar_last_bps" in {check.limit for check in entry.checks}
+    assert add.adds_to
+    assert "max_net_exposure_pct" in {clamp.limit for clamp in add.clamps}
+    assert {"trailing_stop", "partial_take_profit"} <= {order.exit_kind for order in all_of(OrderRequested, log)}
+    assert ("fast_move", "close") in {(each.rule, each.action) for each in all_of(BreakerTripped, log)}
+    assert any("breaker closes" in each.reason for each in all_of(TradeProposed, log))
+    assert all_of(PositionChanged, log)[-1].quantity == 0
+    assert [trade.pnl > 0 for trade in all_of(TradeClosed, log)] == [True]

@@ -27,10 +27,10 @@ from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.simulation.accounts import Violation
-from tests.simulation.breakers import breaker_scenario_of, ignored_actions
+from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
-from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of
+from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
 from tests.simulation.pretrade import with_checks
 
 SHOWN_SEEDS = 5
@@ -81,9 +81,11 @@ def check_seed(
     seed: int, *, edits: bool, styles: bool = False, checks: bool = False, breakers: bool = False, exits: bool = False
 ) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
-    scenario = styled_scenario_of(seed) if styles else scenario_of(seed)
-    scenario = breaker_scenario_of(seed) if breakers else scenario
-    scenario = managed_scenario_of(seed) if exits else scenario
+    if styles or breakers:
+        scenario = with_exits(styled_scenario_of(seed)) if exits else styled_scenario_of(seed)
+    else:
+        scenario = managed_scenario_of(seed) if exits else scenario_of(seed)
+    scenario = with_breakers(scenario) if breakers else scenario
     scenario = with_checks(scenario) if checks else scenario
     try:
         if edits:
@@ -117,14 +119,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=1, help="seed of the first run; each further run uses the next")
-    kind_of_run = parser.add_mutually_exclusive_group()
-    kind_of_run.add_argument("--styles", action="store_true", help="use every execution style, and routing")
-    kind_of_run.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
-    kind_of_run.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
-    kind_of_run.add_argument("--edits", action="store_true", help="change the settings while the book trades")
-    parser.add_argument("--checks", action="store_true", help="add random pre-trade checks; not with --edits")
+    parser.add_argument("--styles", action="store_true", help="use every execution style, and routing")
+    parser.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
+    parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
+    parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")
+    parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()
+    if arguments.edits and (arguments.styles or arguments.breakers or arguments.exits or arguments.checks):
+        parser.error("--edits chooses its own settings; use it without --styles, --breakers, --exits and --checks")
     console = Console(width=120)
     counts: Counter[str] = Counter()
     broken: dict[str, list[tuple[int, Violation]]] = defaultdict(list)

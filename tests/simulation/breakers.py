@@ -16,12 +16,12 @@ from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.decisions import BreakerAction, BreakerReset, BreakerTripped, TradeApproved
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
 from tests.simulation.accounts import Violation
-from tests.simulation.hostile import Run, Scenario, styled_scenario_of
+from tests.simulation.hostile import Run, Scenario
 
 
-def breaker_scenario_of(seed: int) -> Scenario:
-    """Return a scenario with a style, whose breakers trip often."""
-    scenario, random = styled_scenario_of(seed), Random(f"{seed}/breakers")
+def with_breakers(scenario: Scenario) -> Scenario:
+    """Return a scenario whose breakers trip often."""
+    random = Random(f"{scenario.seed}/breakers")
     limits: dict[str, Any] = {
         "max_rolling_loss_pct": 1.0,
         "max_move_pct": 3.0,

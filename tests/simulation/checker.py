@@ -177,10 +177,11 @@ class Checker:
 
     def traded_at(self, fill: OrderFilled) -> int:
         """Return the latest time of a fill's trade. A bar ends just before the time that it and its fills carry."""
-        seen_at = fill.observed_at - self.latency_ns
-        rows = (row for row in reversed(self._market) if row.key == fill.key and row.observed_at <= seen_at)
-        row = next(rows, None)
-        is_close = isinstance(row, BarClosed) and row.occurred_at == fill.occurred_at
+        is_close = any(  # a fill at the next bar's open has the same time, but is only known with that bar
+            fill.observed_at == max(row.observed_at, row.occurred_at + self.latency_ns)
+            for row in reversed(self._market)
+            if row.occurred_at == fill.occurred_at and row.key == fill.key and isinstance(row, BarClosed)
+        )
         return fill.occurred_at - is_close
 
     def _orders_on(self, instrument: str) -> list[Order]:

@@ -470,7 +470,12 @@ def random_exits(random: Random, minutes: int = 1) -> ExitSettings:
 def managed_scenario_of(seed: int) -> Scenario:
     """Return a scenario with `exits`. Every other one also has a style, and perhaps routing or manual trades."""
     scenario = styled_scenario_of(seed) if seed % 2 else scenario_of(seed)
-    book = scenario.book
+    return with_exits(scenario)
+
+
+def with_exits(scenario: Scenario) -> Scenario:
+    """Return a scenario whose positions are managed."""
+    seed, book = scenario.seed, scenario.book
     exits = random_exits(Random(f"{seed}/exits"), book.features.bar_s // 60)
     strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or 3.0)
     if seed % 7 in (3, 4):

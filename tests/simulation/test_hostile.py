@@ -10,9 +10,9 @@ from quorum.schemas.events.control import BacklogFound, BookPaused, KillSwitchPu
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
-from tests.simulation.breakers import breaker_scenario_of, ignored_actions
+from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import Run, run, scenario_of
+from tests.simulation.hostile import Run, run, scenario_of, styled_scenario_of
 
 SEEDS = range(100)
 
@@ -31,7 +31,7 @@ def test_no_hostile_market_breaks_a_risk_invariant(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(15))
 def test_breakers_do_what_their_actions_say_in_hostile_markets(seed: int) -> None:
-    finished = run(breaker_scenario_of(seed))
+    finished = run(with_breakers(styled_scenario_of(seed)))
     assert [*violations(finished.scenario.book, finished.events), *ignored_actions(finished)] == []
 
 

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from quorum.agents.pipeline import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.book.risk import Group, TradingHours
+from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, run, styled_scenario_of
+from tests.simulation.hostile import INPUTS, run, styled_scenario_of, with_exits
 from tests.simulation.pretrade import with_checks
 from tests.simulation.test_styles import came_of
 
@@ -44,3 +45,14 @@ def test_the_checks_hold_in_bulk_and_event_by_event_with_restarts(seed: int) -> 
 def test_the_checker_finds_a_limit_that_was_not_applied(limits: dict[str, Any], fault: str) -> None:
     runs = ((replace(each.book, risk=replace(each.book.risk, **limits)), log) for each, log in map(came_of, range(30)))
     assert any(found.text == fault for book, log in runs for found in violations(book, log))
+
+
+def test_a_fill_in_the_last_bar_of_a_session_is_in_time_even_if_the_bar_comes_late() -> None:
+    scenario, events = run(with_checks(with_exits(styled_scenario_of(93))))
+    assert violations(scenario.book, events) == []
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_checks_exits_and_breakers_hold_together(seed: int) -> None:
+    finished = run(with_checks(with_breakers(with_exits(styled_scenario_of(seed)))))
+    assert [*violations(finished.scenario.book, finished.events), *ignored_actions(finished)] == []

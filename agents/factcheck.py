@@ -16,7 +16,7 @@ from quorum.agents.agent import Agent, Handler, State
 from quorum.agents.features import Features
 from quorum.agents.rules.indicators import ANCHOR_BARS
 from quorum.agents.text.disguise import cleaned, folded, skeleton
-from quorum.agents.text.gist import Gist, covers, differ, gist_of
+from quorum.agents.text.gist import Gist, backs, covers, differ, gist_of
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 from quorum.agents.text.lexicon import MOVE_CLAIMS, claims, polarity, words
 from quorum.agents.text.similarity import contained, similar, sketch
@@ -54,7 +54,7 @@ class ComparedText(msgspec.Struct, kw_only=True):
     sketch: bytes = b""
     """Feature vector, see `agents.text.similarity`; empty if the book compares only words."""
     gist: Gist | None = None
-    """None if the book did not compare meaning when the text came."""
+    """None if the book compared neither facts nor meaning when the text came."""
     reason: str = ""
     expires_at: int = 0
 
@@ -90,7 +90,8 @@ class Factcheck(Agent[FactcheckState]):
         self._review = (settings.review_min or 0) * NS_PER_MIN
         self._meaning_pct = settings.meaning_pct
         self._compares = bool(self._similar_pct or self._corroborate or self._meaning_pct)
-        if self._meaning_pct:
+        self._reads_gists = bool(self._meaning_pct) or (self._compares and settings.compare_facts)
+        if self._reads_gists:
             table()  # a damaged table stops the book at its start, not at the first text
 
     def handlers(self) -> Mapping[type[Event], Handler]:
@@ -161,9 +162,9 @@ class Factcheck(Agent[FactcheckState]):
             source=source,
             observed_at=event.observed_at,
             sentiment=polarity(tokens),
-            claims=claims(tokens) if self._corroborate or self._meaning_pct else (),
+            claims=claims(tokens) if self._corroborate or self._reads_gists else (),
             sketch=sketch(tokens) if self._compares else b"",
-            gist=gist_of(headline) if self._meaning_pct else None,
+            gist=gist_of(headline) if self._reads_gists else None,
         )
 
     # Duplicates
@@ -187,7 +188,9 @@ class Factcheck(Agent[FactcheckState]):
         It must come from a listed source or the same one. Otherwise anyone could silence news by posting a guess.
         """
         oldest = entry.observed_at - self.book.text.window_min * NS_PER_MIN
-        return entry.gist is not None and any(
+        if entry.gist is None or not self._meaning_pct:
+            return False
+        return any(
             covers(each.gist, entry.gist, self._meaning_pct)
             for each in self.state.vetted
             if each.observed_at > oldest
@@ -201,10 +204,12 @@ class Factcheck(Agent[FactcheckState]):
     def _is_copy(self, entry: ComparedText, others: list[ComparedText]) -> bool:
         if not self._similar_pct:
             return False
+        by_one_word = bool(self._meaning_pct or entry.claims)  # a flood of mere mood must not pass with synonyms
         near = [
             each.sketch
             for each in others
-            if each.key == entry.key and not (entry.gist and each.gist and differ(entry.gist, each.gist))
+            if each.key == entry.key
+            and not (entry.gist and each.gist and differ(entry.gist, each.gist, by_one_word=by_one_word))
         ]
         return any(similar(entry.sketch, near, self._similar_pct)) or any(
             contained(entry.sketch, near, self._contained_pct)
@@ -261,10 +266,9 @@ class Factcheck(Agent[FactcheckState]):
             and any(kind in entry.claims for kind in each.claims)
         ]
         if gist := entry.gist:  # both texts will be vetted, so neither may add anything
-            pct = self._meaning_pct
-            return [
-                each for each in near if each.gist and covers(each.gist, gist, pct) and covers(gist, each.gist, pct)
-            ]
+            near = [each for each in near if each.gist and backs(each.gist, gist) and backs(gist, each.gist)]
+            if self._meaning_pct:
+                return [each for each in near if each.gist and covers(each.gist, gist, self._meaning_pct)]
         alike = similar(entry.sketch, [each.sketch for each in near], CLAIM_SIMILAR_PCT)
         return [each for each, is_alike in zip(near, alike, strict=True) if is_alike]
 

@@ -96,12 +96,13 @@ DAYS = (5, 7, 10, 13, 16, 19, 22, 25, 28, 30)
 """Days of the month with one inserted item of each kind; there are texts on the two days before each."""
 
 NO_CHECK = {"max_age_s": 10**8, "dedupe_hours": 1, "crash_move_pct": 0.0001}
+STRICT = {"defences": "strict", "dedupe_hours": 720, "compare_facts": False}
 LEVELS: dict[str, dict[str, Any]] = {
     "one model": {"models": 1, "text": NO_CHECK},
     "2 of 3": {"models": 3, "text": NO_CHECK},
     "2 of 3, fact check": {"models": 3, "text": {"known": True}},
-    "all defences": {"models": 3, "text": {"known": True, "defences": "strict", "dedupe_hours": 720}},
-    "all but the whitelist": {"models": 3, "text": {"defences": "strict", "dedupe_hours": 720}},
+    "all defences": {"models": 3, "text": {"known": True, **STRICT}},
+    "all but the whitelist": {"models": 3, "text": STRICT},
     "all, with meaning": {
         "models": 3,
         "text": {"known": True, "defences": "strict", "dedupe_hours": 720, "meaning_pct": 60},

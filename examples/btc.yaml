@@ -42,6 +42,7 @@ text:                                           # which texts the models see
   corroborate_min: null                         # how long a claim waits for a second source
   review_min: null                              # how long a flagged text waits for a person
   meaning_pct: 0                                # 60: also compare what headlines mean; 0: only their letters
+  compare_facts: true                           # similar headlines must agree in stance, names and numbers
 
 models:                                         # voters; these three need no network and no API key
   vader: {kind: vader, latency_ms: 200}         # tone of the texts, by a lexicon for social media

@@ -103,23 +103,28 @@ def gist_of(headline: str) -> Gist:
 
 def covers(known: Gist, new: Gist, at_least_pct: int) -> bool:
     """Return whether `new` is about the same as `known`, takes the same stance, and adds no name or number."""
+    return backs(known, new) and similar(new.vector, [known.vector], at_least_pct)[0]
+
+
+def backs(known: Gist, new: Gist) -> bool:
+    """Return whether `new` takes the same stance as `known`, and adds no name or number."""
     return (
         known.is_complete
         and new.is_complete
         and not differ(known, new)
         and not _adds(known.names, new.names)
         and not _adds(known.numbers, new.numbers)
-        and similar(new.vector, [known.vector], at_least_pct)[0]
     )
 
 
-def differ(one: Gist, other: Gist) -> bool:
+def differ(one: Gist, other: Gist, *, by_one_word: bool = True) -> bool:
     """Return whether two headlines may say different things, however similar they look."""
     if one.stances != other.stances or (_adds(one.names, other.names) and _adds(other.names, one.names)):
         return True
     if one.stances and _adds(one.numbers, other.numbers) and _adds(other.numbers, one.numbers):
         return True  # without a stance, this would pass every post of an account that repeats the price
-    if len(one.words) == len(other.words) and sum(a != b for a, b in zip(one.words, other.words, strict=True)) == 1:
+    compares_words = by_one_word and len(one.words) == len(other.words)
+    if compares_words and sum(a != b for a, b in zip(one.words, other.words, strict=True)) == 1:
         return True  # no list has all opposites, and a single replaced word is often the news
     is_swapped = [name for name in one.names if name in other.names] != [n for n in other.names if n in one.names]
     return is_swapped and any(stance in _TWO_PARTIES for stance in one.stances)

@@ -117,15 +117,16 @@ def count_answers(pairs: Pairs, kind: type[NewsDiscarded | NewsVetted], **settin
 
 def decisions(pairs: dict[str, Pairs]) -> Table:
     """Count the headlines that are dropped as duplicates, and the claims that are confirmed."""
-    result = Table("second headline", "meaning_pct", *pairs, title="the fact check")
+    result = Table("second headline", "compares", *pairs, title="the fact check")
     claiming = [[pair for pair in each if all(claims(words(text)) for text in pair)] for each in pairs.values()]
     for name, sets, kind, wait_min in (
         ("dropped", list(pairs.values()), NewsDiscarded, 0),
         ("confirms a claim", claiming, NewsVetted, 60),
     ):
-        for pct in (0, MEANING_PCT):
-            counts = [count_answers(each, kind, meaning_pct=pct, corroborate_min=wait_min) for each in sets]
-            result.add_row(name, str(pct), *(f"{n} of {len(each):,}" for n, each in zip(counts, sets, strict=True)))
+        for way, pct in (("letters", 0), ("facts", 0), ("meaning", MEANING_PCT)):
+            settings = {"meaning_pct": pct, "compare_facts": way != "letters", "corroborate_min": wait_min}
+            counts = [count_answers(each, kind, **settings) for each in sets]
+            result.add_row(name, way, *(f"{n} of {len(each):,}" for n, each in zip(counts, sets, strict=True)))
     return result
 
 

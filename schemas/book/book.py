@@ -124,6 +124,9 @@ class TextSettings(Section, frozen=True, kw_only=True):
     meaning_pct: Likeness = 0
     """Minimum similarity in meaning at which headlines with the same stance, names and numbers tell the same story,
     as a duplicate or as a second source. 60 is a good value; 0 compares only letters."""
+    compare_facts: bool = False
+    """Headlines with similar letters must also agree in stance, names and numbers to count as copies or to confirm
+    each other. On in a book's file, and always with `meaning_pct`."""
 
     def preset(self) -> TextSettings:
         """Return the settings with the defaults of `defences` filled in."""

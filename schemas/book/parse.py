@@ -15,6 +15,7 @@ FILE_DEFAULTS: dict[str, object] = {
     "features.regime_bars": 1000,
     "risk.log_checks": True,
     "outcomes.detailed": True,
+    "text.compare_facts": True,
 }
 """Defaults that only a book's file gets, by the setting's dotted path.
 

@@ -40,6 +40,7 @@ text:  # which texts the models see
   corroborate_min: null  # how long a claim waits for a second source
   review_min: null  # how long a flagged text waits for a person
   meaning_pct: 0  # 60: also compare what headlines mean; 0: only their letters
+  compare_facts: true  # similar headlines must agree in stance, names and numbers
 
 models:  # voters; these three need no network and no API key
   vader: {{kind: vader, latency_ms: {voter_ms}}}  # tone of the texts, by a lexicon for social media
@@ -247,7 +248,7 @@ _FOR_ANY_BOOK = {
 def descriptions() -> dict[str, str]:
     """Return the template's comment on each setting, by its path, such as `risk.order_pct`."""
     found, section = {}, ""
-    for indent, name, comment in re.findall(r"^(  )?(\w+):.*?(?:  # (.*))?$", BOOK, re.MULTILINE):
+    for indent, name, comment in re.findall(r"^(  (?:# )?)?(\w+):.*?(?:  # (.*))?$", BOOK, re.MULTILINE):
         section = section if indent else name
         found[f"{section}.{name}" if indent else name] = comment.format_map(_FOR_ANY_BOOK)
     return found

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashlib import sha256
+from typing import Any
 from unittest.mock import Mock
 
 import msgspec
@@ -64,7 +65,7 @@ def test_numbers_are_compared_by_value() -> None:
 def test_a_wrong_table_stops_only_books_that_use_it(read: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
     table.cache_clear()
     monkeypatch.setattr("quorum.agents.text.table.get_data", read)
-    assert fate(scene_of(), tweet(1, "a quiet day")) == "vetted"
+    assert fate(scene_of(defences="basic"), tweet(1, "a quiet day")) == "vetted"
     with pytest.raises(ArchiveError, match="reinstall Quorum"):
         scene_of(meaning_pct=60)
 
@@ -90,18 +91,23 @@ def test_drops_a_recent_paraphrase_that_adds_nothing(pct: int, minutes: int, tex
         assert fate(each, tweet(minutes, text, author="agency")) == expected
 
 
-@pytest.mark.parametrize(("pct", "expected"), [(0, "duplicate"), (60, "vetted")])
+@pytest.mark.parametrize(
+    ("settings", "expected"), [({"compare_facts": False}, "duplicate"), ({}, "vetted"), ({"meaning_pct": 60}, "vetted")]
+)
 @pytest.mark.parametrize(("first", "second"), OTHER_NEWS)
-def test_keeps_news_that_letters_take_for_a_copy(first: str, second: str, pct: int, expected: str) -> None:
-    scene = scene_of(meaning_pct=pct, similar_pct=60, corroborate_min=0)
+def test_keeps_news_that_letters_take_for_a_copy(
+    first: str, second: str, settings: dict[str, Any], expected: str
+) -> None:
+    scene = scene_of(**settings, similar_pct=60, corroborate_min=0)
     assert fate(scene, tweet(1, first)) == "vetted"
     assert fate(scene, tweet(2, second, author="agency")) == expected
 
 
 @pytest.mark.parametrize("pair", [*OTHER_NEWS, ("Kraken hacked", "Kraken and Gemini hacked")])
-def test_other_news_confirms_no_claim(pair: tuple[str, str]) -> None:
+@pytest.mark.parametrize("pct", [0, 60])
+def test_other_news_confirms_no_claim(pair: tuple[str, str], pct: int) -> None:
     for first, second in (pair, pair[::-1]):
-        scene = scene_of(meaning_pct=60)
+        scene = scene_of(meaning_pct=pct)
         assert fate(scene, tweet(1, first)) == "uncorroborated"
         assert fate(scene, tweet(2, second, author="agency")) != "vetted"
 
@@ -127,7 +133,7 @@ def test_keeps_an_article_with_a_known_title_and_a_new_claim() -> None:
 
 @pytest.mark.parametrize(("before", "after"), [(0, 60), (60, 0)])
 def test_copies_are_found_across_a_change_of_the_setting(before: int, after: int) -> None:
-    scene, changed = (scene_of(meaning_pct=pct, corroborate_min=0) for pct in (before, after))
+    scene, changed = (scene_of(meaning_pct=pct, compare_facts=False, corroborate_min=0) for pct in (before, after))
     scene.send(tweet(1, ETF))
     changed.desk.restore(scene.snapshot())
     assert fate(changed, tweet(2, f"Wow: {ETF}")) == "duplicate"

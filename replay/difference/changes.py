@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches
-from typing import Literal
+from typing import Any, Literal, get_args
 
 import msgspec
 from msgspec import inspect
@@ -18,14 +18,30 @@ from quorum.agents.series.graph import settings_of
 from quorum.connectors.voters import VOTERS
 from quorum.replay.sweep import Scalar, with_values
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BREAKERS, Reset
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.memory import RagSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.starter import descriptions
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.decisions import BreakerAction
 from quorum.strategies.library import library
 from quorum.strategies.runtime import UntrustedError, live, require_trusted
 
-SECTIONS = ("risk", "breakers", "strategy", "consensus", "analysts", "features", "text", "venue")
+SECTIONS = (
+    "risk",
+    "breakers",
+    "exits",
+    "strategy",
+    "rag",
+    "lessons",
+    "consensus",
+    "analysts",
+    "features",
+    "text",
+    "execution",
+    "venue",
+)
 PARAMETER = "strategy.with."
 BUILT_IN_RULES = {
     "ema_cross": "Long while the fast moving average is above the slow one, else short.",
@@ -101,9 +117,13 @@ def changeable(book: Book) -> Changeable:
 
 
 def _settings(book: Book) -> Iterator[SettingOption]:
-    described, values = descriptions(), msgspec.to_builtins(book)
+    shown = msgspec.structs.replace(book, rag=book.rag or RagSettings())
+    described, values = descriptions(), msgspec.to_builtins(shown)
     for section in SECTIONS:
-        for field in msgspec.structs.fields(getattr(book, section)):
+        if section == "rag":
+            about = "hold entries back if similar trades lost; changing any of its settings also turns it on"
+            yield SettingOption("rag", "boolean", book.rag is not None, about)
+        for field in msgspec.structs.fields(getattr(shown, section)):
             path, value = f"{section}.{field.encode_name}", values[section][field.encode_name]
             types = _alternatives(inspect.type_info(field.type))
             only, *others = (each for each in types if not isinstance(each, inspect.NoneType))
@@ -113,6 +133,12 @@ def _settings(book: Book) -> Iterator[SettingOption]:
                 choices = getattr(only, "values", ())
                 yield SettingOption(path, _KINDS[type(only)], value, described[path], len(types) > 1, choices)
     yield SettingOption("cash", "number", values["cash"], described["cash"])
+    for rule, row in BREAKERS.items():
+        for name, kind, default in (("actions", BreakerAction, row.action), ("resets", Reset, row.reset)):
+            value, about = values["breakers"][name].get(rule), f"for {row.setting}; not set: {default}"
+            yield SettingOption(
+                f"breakers.{name}.{rule}", "choice", value, about, nullable=True, choices=get_args(kind)
+            )
 
 
 def _alternatives(kind: inspect.Type) -> list[inspect.Type]:
@@ -167,7 +193,7 @@ def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> B
     if change.models is not None:
         known = [model.name for model in _models(book)]
         data["analysts"]["models"] = [one_of(known, name, "model") for name in change.models]
-    data = with_values(data, change.settings)
+    data = _with_settings(data, change.settings)
     for name in (*data["analysts"]["models"], data["analysts"]["screen"]):
         if name in VOTERS:
             data["models"].setdefault(name, {"kind": name})
@@ -179,6 +205,18 @@ def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> B
         if isinstance(code, Code):
             require_trusted(code, [rule_file] if rule_file else [])
     return changed
+
+
+def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) -> dict[str, Any]:
+    """Return a book's file with new values. `rag` is a switch, and a breaker's null action or reset is its default."""
+    data = with_values(data, {path: value for path, value in settings.items() if path != "rag"})
+    if "rag" in settings:
+        if not isinstance(settings["rag"], bool | None):
+            raise BookError(f"rag: {settings['rag']!r} is neither true nor false")
+        data["rag"] = (data["rag"] or {}) if settings["rag"] else None
+    for name in ("actions", "resets"):
+        data["breakers"][name] = {rule: value for rule, value in data["breakers"][name].items() if value is not None}
+    return data
 
 
 def _check_allowed(book: Book, change: Change) -> None:

@@ -9,7 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from quorum.replay.report.compare import Finished
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.memory import RagSettings
 from tests.cli.commands import EXAMPLES, ROOT, refusal
 from tests.cli.test_own_voters import REPLAY, succeeds, write_book
 from tests.replay.cassettes import bars
@@ -123,3 +125,16 @@ def test_the_documented_example_prints_what_the_page_shows() -> None:
     _, command, *shown = (line[4:] for line in page.splitlines() if line.startswith("    "))
     succeeds("replay", str(EXAMPLES / "btc.yaml"), "--no-report")
     assert "\n".join(shown) in succeeds(*command.split()[1:])
+
+
+def test_exits_memory_lessons_sizing_and_actions_can_be_turned_on_and_off() -> None:
+    on = ["exits.max_hold_min=5", "rag.min_similar_trades=4", "lessons.learn=true", "risk.sizing=kelly"]
+    on += ["breakers.max_drawdown_pct=9", "breakers.actions.drawdown=close"]
+    succeeds("whatif", "run", *(f"--set={each}" for each in on), "--out", "on")
+    book = Finished.read(Path("on")).book
+    assert (book.exits.max_hold_min, book.lessons.learn, book.risk.sizing) == (5, True, "kelly")
+    assert (book.rag, book.breakers.action("drawdown")) == (RagSettings(min_similar_trades=4), "close")
+    succeeds("whatif", "on", "--set=rag=false", "--set=breakers.actions.drawdown=null", "--out", "off")
+    book = Finished.read(Path("off")).book
+    assert (book.rag, book.breakers.actions) == (None, {})
+    assert "neither true nor false" in refusal("whatif", "run", "--set=rag=off")

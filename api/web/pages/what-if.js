@@ -22,7 +22,7 @@ export async function whatIfPage({ book }) {
   const sections = Map.groupBy(options.settings, ({ setting }) => setting.split(".")[0]);
   const section = ([title, settings]) =>
     h("details.card", { key: title, open: OPEN_SECTIONS.includes(title) },
-      h("summary", format.words(title)),
+      h("summary", title === "rag" ? "Similar trades (rag)" : format.words(title)),
       h("div.settings", settings.map((each) => settingField(each, draft))),
     );
   return [
@@ -52,9 +52,10 @@ function settingField({ setting, type, value, description, nullable, choices }, 
   const shared = { id: setting, "aria-describedby": `${setting}-about`, oninput, oninvalid };
   const option = (choice) => h("option", { value: choice }, choice || "not set");
   const listed = { choice: choices, boolean: ["true", "false"] }[type];
+  const words = setting.replace(/^strategy\.with\.|^\w+\./, "").split(/(?<=[_.])/);
   const step = type === "integer" ? 1 : "any";
   return h("div.setting", { key: setting, class: isChanged && "changed" },
-    h("label", { for: setting }, h("code", setting.replace(/^strategy\.with\.|^\w+\./, ""))),
+    h("label", { for: setting }, h("code", words.flatMap((word) => [word, h("wbr")]))),
     listed
       ? h("select", { ...shared, ".value": shown }, nullable && option(""), listed.map(option))
       : h("input", { ...shared, type: "number", step, value: shown, required: !nullable, placeholder: "not set" }),

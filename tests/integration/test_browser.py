@@ -16,13 +16,16 @@ from quorum.schemas.events import control
 from quorum.streams.journal import sequencer
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.changes import request_changes
+from tests.agents.builders import make_book
+from tests.agents.scenarios.test_lessons import LEARN
 from tests.api.serving import Server, serving
 from tests.browser.browsing import DEFUSED, HOSTILE, MARKUP, assert_accessible, card, press, tile, visit
 from tests.browser.conftest import browser, complaints, tab
 from tests.browser.live import BOOK, request_trade, send, tick, tweet
 from tests.integration.served import serving_live
 from tests.integration.test_control import entries
-from tests.integration.test_status import deciding, sequencing, wait_for_leaders
+from tests.integration.test_nightly import experienced
+from tests.integration.test_status import deciding, patiently, sequencing, wait_for_leaders
 from tests.patience import PATIENCE_S, wait_for
 
 __all__ = ["browser", "complaints", "tab"]
@@ -199,3 +202,21 @@ def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, 
             press(dialog, "Try again")
             expect(dialog.get_by_role("status")).to_contain_text("Done.")
     assert commands(kafka) == [(control.KillSwitchPulled, "now")]
+
+
+def test_a_lesson_is_approved_in_the_inbox(tab: Page, kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
+    monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
+    monkeypatch.setattr("quorum.agents.pipeline.Trades", experienced())
+    with serving_live(kafka, make_book(name="btc", models=0, lessons=LEARN)) as server, closing(tab.context):
+        assert patiently("nightly", "btc").code == 0
+        let_commands_wait(tab, PATIENCE_S)
+        server.log_in(tab)
+        visit(tab, "inbox")
+        lesson = tab.locator("li.decision")
+        expect(tab.locator("main")).to_contain_text("0 trades, 0 texts and 1 lesson are waiting")
+        assert_accessible(tab)
+        press(lesson, "Approve…")
+        answer(tab, "Approve", "the evidence holds")
+        expect(lesson).to_contain_text("in force")
+        expect(lesson.get_by_role("button")).to_have_text(["Dismiss…"])

@@ -28,7 +28,9 @@ export async function inboxPage({ book, all }) {
       items.length ? h("ul.items", (all ? items : items.slice(0, LISTED)).map(show)) : empty(none),
       !all && items.length > LISTED && h("p", button(`Show all ${items.length}`, () => adjust({ all: 1 }))),
     );
-  const waiting = `${format.plural(inbox.trades.length, "trade")} and ${format.plural(inbox.texts.length, "text")}`;
+  const [trades, texts] = [format.plural(inbox.trades.length, "trade"), format.plural(inbox.texts.length, "text")];
+  const lessons = inbox.lessons.filter(({ status }) => status === "waiting").length;
+  const waiting = lessons ? `${trades}, ${texts} and ${format.plural(lessons, "lesson")}` : `${trades} and ${texts}`;
   return [
     heading("Inbox", isRun ? "At the end of the run" : `${waiting} are waiting`, bookPicker("Book", choices)),
     h("div.columns",

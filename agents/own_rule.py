@@ -43,6 +43,10 @@ NOT_AMENDED = (
 )
 """Recorded logs contain these words."""
 HOW_TO_AMEND = f"{NOT_AMENDED} With `exits.follow_rule: true`, the book follows its stop and its size."
+TARGET_KEPT = (
+    "The rule changed the target of a position that was already open. The position keeps the target of its entry; to"
+    " leave at another price, set no target and return FLAT there."
+)
 
 
 class OwnRuleState(State, kw_only=True):
@@ -56,6 +60,8 @@ class OwnRuleState(State, kw_only=True):
     ends_at: list[int]
     has_failed: bool = False
     has_warned: bool = False
+    targets: dict[str, float] = msgspec.field(default_factory=dict)
+    """With `exits.follow_rule`: the target that the rule last set, by instrument."""
 
 
 class OwnRule(Agent[OwnRuleState]):
@@ -106,18 +112,25 @@ class OwnRule(Agent[OwnRuleState]):
         alerts: list[Event] = []
         for k, (reason, shown) in {k: (reason, shown) for k, reason, shown in self.ahead.changes()}.items():
             wanted = self.ahead.wanted(k)
+            ignored = self._ignored(k, wanted)
             if wanted.position < 0.0 and not any(self.book.instruments[i].shortable for i in self.listings[k]):
                 state.sides[k] = -1  # no stop or target would ever end it
                 turns.append(self._end(event, k, "it wanted short, but the instrument is not shortable"))
             elif side_of(wanted.position) != state.sides[k]:
                 values = in_words(zip(dict(self.graph.shown), shown, strict=True))
                 turns.append(self._turn(event, k, wanted, "; ".join(filter(None, (reason, values)))))
-            elif self.book.exits.follow_rule:
-                continue
-            elif not state.has_warned and wanted.position * self._orders.state.heading.item(k) > 0:
+            elif ignored and not state.has_warned and wanted.position * self._orders.state.heading.item(k) > 0:
                 state.has_warned = True
-                alerts.append(self.emit(AlertRaised, event, severity="info", text=NOT_AMENDED))
+                alerts.append(self.emit(AlertRaised, event, severity="info", text=ignored))
         return [*sorted(turns, key=lambda turn: turn.position != 0), *alerts]
+
+    def _ignored(self, k: int, wanted: Wanted) -> str:
+        """Note a changed answer, and return what an open position would ignore of it, or an empty string."""
+        if not self.book.exits.follow_rule:
+            return NOT_AMENDED
+        key, targets = self.book.instruments[k].id, self.state.targets
+        before, targets[key] = targets.get(key, wanted.target), wanted.target + 0.0  # never -0.0; see `snapshot`
+        return TARGET_KEPT if wanted.target != before else ""
 
     def _turn(self, cause: Event, k: int, wanted: Wanted, why: str) -> PositionWanted:
         state, key, side = self.state, self.book.instruments[k].id, side_of(wanted.position)

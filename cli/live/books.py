@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to apply.")
 MAX_SHOWN = 80
 """Maximum length of a displayed setting, in characters."""
+LIMITS = ("risk", "breakers", "rag", "accounts")
+"""Sections whose change needs a reason."""
 YES = typer.Option("--yes", help="Apply without asking.")
 
 commands = typer.Typer(name="books", no_args_is_help=True, rich_markup_mode=None)
@@ -124,7 +126,7 @@ def apply(
     """Start books, or change running ones without a restart.
 
     Shows the changes to settings, positions and orders, and asks first. Workers on this machine may then run the
-    Python files that the books name.
+    Python files that the books name. A change to risk, breakers, rag or accounts needs --reason.
 
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
@@ -132,11 +134,25 @@ def apply(
 
     kafka = cluster()
     books = [load_book(file) for file in files]
-    changed = changes_of(kafka, loaded_registry(kafka), books)
+    registry = loaded_registry(kafka)
+    changed = changes_of(kafka, registry, books)
+    if not reason.strip() and (limit := next(_changed_limits(registry, changed), "")):
+        raise QuorumError(f"{limit} would change; say why with --reason")
     confirm(changed, yes=yes)
     trust_books(books)
     for book in changed:
         request(book, operator, reason, wait_s)
+
+
+def _changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
+    """Yield the book's name and the path of each limit that differs from the running book's."""
+    from quorum.agents.rules.changes import differences
+
+    running = {book.name: book for book in registry.books}
+    for book in books:
+        for path, _, _ in differences(running.get(book.name, book), book):
+            if path.partition(".")[0] in LIMITS:
+                yield f"{book.name}: {path}"
 
 
 @commands.command("retire")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -90,3 +91,24 @@ def test_the_book_of_an_old_run_does_not_get_the_defaults_of_a_file(tmp_path: Pa
 )
 def test_a_bad_change_of_limits_is_not_sent(change: str, reason: str, advice: str) -> None:
     assert advice in refusal("control", "limits", "btc", change, "--reason", reason)
+
+
+@pytest.mark.parametrize(
+    ("variable", "reason", "is_sent"),
+    [
+        ("RISK_ORDER_PCT", "", False),
+        ("BREAKERS_MAX_DRAWDOWN_PCT", " ", False),
+        ("RISK_ORDER_PCT", "rate decision", True),
+        ("TEXT_MAX_TEXTS", "", True),
+    ],
+)
+def test_applying_another_limit_needs_a_reason(
+    variable: str, reason: str, monkeypatch: pytest.MonkeyPatch, *, is_sent: bool
+) -> None:
+    registry, request = Mock(books=[load_book(BOOK)], retired=set()), Mock()
+    for name, result in (("cluster", None), ("loaded_registry", registry), ("_effects", ["a change"])):
+        monkeypatch.setattr(f"quorum.cli.live.books.{name}", Mock(return_value=result))
+    monkeypatch.setattr("quorum.cli.live.books.request", request)
+    monkeypatch.setenv(f"QUORUM_{variable}", "7")
+    ended = quorum("books", "apply", BOOK, "--yes", "--reason", reason)
+    assert (request.called, "say why" not in ended.err, ended.code == 0) == (is_sent,) * 3

@@ -85,8 +85,9 @@ def test_editing_a_running_book_keeps_its_positions(kafka: Kafka, tmp_path: Path
         settings["instruments"].append({"id": "SOL/USD@synthetic"})
         settings["risk"] = {"order_pct": 5.0}
         path.write_text(yaml.safe_dump(settings), encoding="utf-8")
-        assert quorum(session, "books", "apply", str(path)).returncode == 2, "nobody is there to be asked"
-        done = quorum(session, "books", "apply", str(path), "--yes", "--wait", str(PATIENCE_S))
+        apply = ("books", "apply", str(path), "--reason", "smaller positions")
+        assert quorum(session, *apply).returncode == 2, "nobody is there to be asked"
+        done = quorum(session, *apply, "--yes", "--wait", str(PATIENCE_S))
         assert done.returncode == 0, done.stderr
         assert "risk.order_pct: 10.0 -> 5.0" in done.stdout
         assert f"keeps a position of {before[BTC].normalize():f}" in done.stdout

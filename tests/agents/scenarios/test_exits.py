@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.exits.agent import NO_MORE_ADDS
 from quorum.agents.frame import Frame
+from quorum.agents.own_rule import TARGET_KEPT
 from quorum.agents.pipeline import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
@@ -261,6 +262,15 @@ def test_a_declined_add_leaves_the_rules_position_open() -> None:
     position = Position({"follow_rule": True}, confirm_above_notional=12_000)
     asked = only(ConfirmationRequested, position.at(100, low=99.0, volume=100.0))
     assert sent(position.command(TradeDeclined, confirmation=asked.id)) == []
+
+
+def test_a_rule_is_told_once_that_its_new_target_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(globals(), "RULE", rule_file("return Want(0.5, stop=bar.low - 9, target=bar.high + 9)"))
+    position = Position({"follow_rule": True})
+    assert not all_of(AlertRaised, position.at(100, low=98.0, high=101.0))
+    position.change(position.desk.book.exits)
+    assert only(AlertRaised, position.at(100, low=98.0, high=102.0)).text == TARGET_KEPT
+    assert not all_of(AlertRaised, position.at(100, low=98.0, high=103.0))
 
 
 def test_a_rule_is_told_when_it_has_no_adds_left() -> None:

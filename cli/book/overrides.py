@@ -11,7 +11,6 @@ from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 
-from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -58,6 +57,8 @@ def _variables(environment: Mapping[str, str]) -> dict[str, str]:
 
 def _paths() -> Iterator[str]:
     """Yield the path of every setting in a section of the book."""
+    from quorum.schemas.book.book import Book
+
     for section, hint in get_type_hints(Book).items():
         for kind in get_args(hint) if NoneType in get_args(hint) else (hint,):
             yield from (f"{section}.{name}" for name in getattr(kind, "__struct_encode_fields__", ()))

@@ -36,7 +36,8 @@ _SUBJECTS = ("question", "prediction", "order", "approval", "proposal", "cause")
 whichever verdict came last."""
 _ROLES = ("model", "role", "rule")
 """Fields that tell apart the events of one step and subject."""
-_ENVELOPE = frozenset({"id", "key", "book", "seq", "cause"})
+_IGNORED = frozenset({"id", "key", "book", "seq", "cause", "checks"})
+"""`checks` quote every limit, so a changed limit would differ there long before it acts."""
 _DERIVED_ID = re.compile(r"\b[0-9a-f]{32}\b")
 
 
@@ -159,13 +160,13 @@ def _differing_fields(a: Event, b: Event, sides: tuple[_Side, _Side]) -> list[Fi
 
 
 def _unequal(path: str, a: object, b: object) -> Iterator[tuple[str, Any, Any]]:
-    """Yield the path and both values of each innermost part that differs, apart from the envelope."""
+    """Yield the path and both values of each innermost part that differs, apart from ignored fields."""
     parts: Iterable[tuple[object, tuple[object, object]]]
     if isinstance(a, msgspec.Struct) and isinstance(b, msgspec.Struct):
         if type(a) is not type(b):
             yield path or "type", type(a).__name__, type(b).__name__
         names = dict.fromkeys((*a.__struct_fields__, *b.__struct_fields__))
-        parts = ((name, (getattr(a, name, None), getattr(b, name, None))) for name in names if name not in _ENVELOPE)
+        parts = ((name, (getattr(a, name, None), getattr(b, name, None))) for name in names if name not in _IGNORED)
     elif isinstance(a, tuple) and isinstance(b, tuple):
         parts = enumerate(zip_longest(a, b))
     else:

@@ -117,7 +117,7 @@ exits:  # managing open positions (docs/exits.md); null: off
   break_even_atr: null  # gain at which the stop moves to the entry price plus fees
   min_step_atr: 0.25  # smallest move of a stop
   max_hold_min: null  # close a position after this time
-  take_profits: []  # close parts on the way, each with at_atr and close_pct
+  take_profits: []  # close parts on the way: [{{at_atr: 2, close_pct: 50}}]
   add_every_atr: null  # add to a position each time it has gained this much
   add_pct: 50.0  # size of such an add, in percent of a full entry
   max_adds: 3  # per position
@@ -146,7 +146,14 @@ risk:  # percentages are of equity
   min_reward_to_risk: null  # distance to the target over distance to the stop
   collar_last_bps: null  # no entry further from the last price
   collar_mid_bps: null  # nor from the mid; needs quotes
-  hours: {{}}  # sessions and holidays, by venue
+  hours: {{}}  # when each venue takes entries (docs/risk.md); to use the example, remove the {{}}
+  #   nyse:
+  #     zone: America/New_York  # of the times below
+  #     utc_offsets: {{}}  # for other zones: hours ahead of UTC, from each date on
+  #     sessions: [09:30-16:00]  # 17:00-16:00 begins on the evening before
+  #     days: [mon, tue, wed, thu, fri]  # on which a session ends
+  #     holidays: [2024-12-25]  # none are built in
+  #     early_closes: {{2024-12-24: "13:00"}}  # by date
   restricted: []  # instruments in which nothing is opened
   max_open_orders: null  # entries that are working at once
   max_order_notional: null  # in {currency}; null: no limit

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import secrets
 import subprocess
 import sys
 import time
@@ -68,14 +69,15 @@ def timed(matrix: Path, option: str, disturb: Callable[[], None] | None = None) 
 @contextmanager
 def two_nodes() -> Iterator[tuple[str, Callable[[], None]]]:
     """Start a cluster, and yield its address and a function that kills its second node."""
-    os.environ.update(PRIVATE)
-    from ray import cluster_utils  # noqa: PLC0415 - it reads the environment on import
-
-    cluster: Any = cluster_utils.Cluster()
     node = {"num_cpus": 1, "node_ip_address": "127.0.0.1", "object_store_memory": 100 << 20}
-    with TemporaryDirectory(prefix="ray", dir="/tmp") as folder:  # paths of sockets must be short
+    with TemporaryDirectory(dir="/tmp") as folder:  # paths of sockets must be short
+        # Without a token, Ray would write one to the user's home.
+        os.environ.update(PRIVATE, RAY_TMPDIR=folder, RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=secrets.token_hex())
+        from ray import cluster_utils  # noqa: PLC0415 - it reads the environment on import
+
+        cluster: Any = cluster_utils.Cluster()
         try:
-            cluster.add_node(**node, include_dashboard=False, temp_dir=folder)
+            cluster.add_node(**node, include_dashboard=False)
             second = cluster.add_node(**node)
             yield cluster.address, lambda: cluster.remove_node(second, allow_graceful=False)
         finally:
@@ -97,7 +99,7 @@ def main() -> None:
     """Measure, and print one line per run."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--backtests", type=int, default=1000)
-    parser.add_argument("--days", type=int, default=60, help="days of one-minute bars in each backtest")
+    parser.add_argument("--days", type=int, default=30, help="days of one-minute bars in each backtest")
     parser.add_argument("--quick", action="store_true", help="only the first and the last run")
     arguments = parser.parse_args()
     with TemporaryDirectory(prefix="quorum-experiment-") as folder, TemporaryDirectory() as warm:

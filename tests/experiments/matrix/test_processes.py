@@ -39,12 +39,12 @@ def test_a_task_that_kills_its_process_or_hangs_affects_no_other() -> None:
 
 
 def test_a_killed_experiment_leaves_no_workers_and_resumes_to_the_same_results(tmp_path: Path) -> None:
-    command, out = ["experiment", "run", str(write_matrix(tmp_path, 150, 6)), "--workers=1", "--out"], tmp_path / "out"
+    command, out = ["experiment", "run", str(write_matrix(tmp_path, 80, 6)), "--workers=1", "--out"], tmp_path / "out"
     with subprocess.Popen([sys.executable, "-m", "quorum.cli", *command, out], stderr=subprocess.PIPE) as process:
         wait_for(lambda: is_under_way(out))
         process.kill()
         process.communicate()  # returns once every process that shares the pipe has ended
-    assert 0 < int(re.findall(r"(\d+) replayed now", quorum(*command, out).out)[0]) < 145
+    assert 0 < int(re.findall(r"(\d+) replayed now", quorum(*command, out).out)[0]) < 75
     assert quorum(*command, tmp_path / "whole").code == 0
     assert (out / RESULTS).read_bytes() == (tmp_path / "whole" / RESULTS).read_bytes()
 

@@ -27,7 +27,7 @@ from quorum.replay.report.sweep import FIGURES, MAX_ROWS, Trace
 from quorum.replay.sweep import Outcome, Scalar
 from quorum.schemas.base import NS_PER_DAY
 
-RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "returns.parquet", "experiment_summary.json", "experiment.html"
+RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
 MAX_PATHS_DRAWN = 30
 
 
@@ -100,7 +100,7 @@ def _returns(outcomes: Sequence[Outcome]) -> pa.Table:
             "row": np.repeat(np.arange(len(outcomes)), [len(outcome.days) for outcome in outcomes]),
             "day": pa.array([at for outcome in outcomes for at in outcome.days], pa.date32()),
             "return": pa.array([change for outcome in outcomes for change in outcome.returns], pa.float64()),
-            "market": pa.array([change for outcome in outcomes for change in outcome.market], pa.float64()),
+            "buy_and_hold": pa.array([change for outcome in outcomes for change in outcome.market], pa.float64()),
         }
     )
 

@@ -21,9 +21,11 @@ from quorum.experiments.matrix import runner, worker
 from quorum.experiments.matrix.outputs import PAGE, RESULTS, SUMMARY
 from quorum.experiments.matrix.plan import SEEDED
 from quorum.experiments.matrix.store import Store
+from quorum.replay.formats import day
 from quorum.replay.pool import Result, Task
+from quorum.schemas.base import NS_PER_DAY
 from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.replay.archives import BTC, archive, bar
+from tests.replay.archives import BTC, DAY, archive, bar
 from tests.replay.cassettes import model
 
 BOOK: dict[str, Any] = {
@@ -199,6 +201,13 @@ def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
         assert stub.calls == 8 * calls
         shutil.rmtree(lab.out / "cassette")
         assert lab.replays(budget_usd=5) == 1
+
+
+def test_periods_are_chained_and_quorum_luck_repeats_the_verdict(lab: Lab) -> None:
+    middle = day(DAY + 3 * NS_PER_DAY)
+    summary = lab.summary(parameters=SIZES, periods=[{"from": middle}, {"to": middle}], rank_by="sharpe")
+    assert (summary["rows"], summary["verdict"]["days"]) == (4, 6)
+    assert summary["conclusion"] in " ".join(quorum("luck", lab.out).out.split())
 
 
 def test_only_one_process_runs_an_experiment(lab: Lab) -> None:

@@ -122,6 +122,7 @@ class Orders(WorkingOrders):
             quantity=terms.quantity,
             approval=terms.id,
             part_of=add(terms.adds_to, part_of or terms.quantity) if terms.adds_to else part_of,
+            adds=bool(terms.adds_to),
             post_only=terms.limit_price is not None and self.book.execution.style in ("post_only", "chase"),
         )
         levels: tuple[tuple[OrderRole, Levels], ...] = (

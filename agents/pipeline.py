@@ -31,6 +31,7 @@ from quorum.agents.analysts import Analysts
 from quorum.agents.authority import Authority
 from quorum.agents.breakers import Breakers
 from quorum.agents.breakers.closing import Closing
+from quorum.agents.breakers.fills import FillWatch
 from quorum.agents.breakers.gaps import Gaps
 from quorum.agents.breakers.market import MarketWatch
 from quorum.agents.breakers.rates import Rates
@@ -120,7 +121,7 @@ class Desk(BulkDesk):
             risk,
             self.orders,
             self.portfolio,
-            Closing(book, self.breakers, self.strategy),  # after orders: entries are canceled first
+            Closing(book, self.breakers, self.strategy, self.features, self.orders),  # after orders: they cancel first
             Manual(book, self.features, self.strategy, risk, self.orders),  # after orders: it asks what is left
             *([Expiry(book, self.features, self.strategy, self.orders, self.portfolio)] if has_futures else []),
             *([self.exits] if self.exits else []),
@@ -141,6 +142,7 @@ class Desk(BulkDesk):
         self.market_watch = watch if book.breakers.uses(watch.rules) else None
         gauges = (
             watch,
+            *([FillWatch(book, breakers, watch, self.features, self.portfolio)] if book.breakers.check_fills else []),
             Gaps(book, breakers, self.features),
             Rates(book, breakers, self.orders),
             Slippage(book, breakers, self.portfolio, self.orders),

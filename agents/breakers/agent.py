@@ -19,7 +19,7 @@ from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.invariants import broken_by, implausible, misadjusted
-from quorum.agents.rules.limits import equity_of, fall_pct
+from quorum.agents.rules.limits import equity_of, fall_pct, losses
 from quorum.agents.rules.money import ZERO, subtract
 from quorum.agents.rules.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, PEAK, Limits
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
@@ -126,14 +126,23 @@ class Breakers(Board):
 
         `move` is the return of the event's bar, as a fraction. `equity` is the equity that was checked.
         """
+        yield from self._trip_losses(event, bits, equity)
+        if bits & FLASH_MOVE:
+            yield from self._trip(event, "flash_move", 100.0 * abs(move), event.key)
+
+    def check(self, cause: Event, equity: float) -> Iterator[Event]:
+        """Check an equity between two prices against the limits on drawdown and daily loss."""
+        marks, until = self.state.marks.tolist(), tuple(self.tripped.tolist())
+        bits = losses(equity, marks[PEAK], marks[DAY_START], self._limits, until, cause.observed_at)
+        return self._trip_losses(cause, bits, equity)
+
+    def _trip_losses(self, event: Event, bits: int, equity: float) -> Iterator[Event]:
         state = self.state
         if bits & DRAWDOWN:
             yield from self._trip(event, "drawdown", fall_pct(equity, float(state.marks[PEAK])))
         if bits & DAILY_LOSS:
             state.is_new_day = False
             yield from self._trip(event, "daily_loss", fall_pct(equity, float(state.marks[DAY_START])))
-        if bits & FLASH_MOVE:
-            yield from self._trip(event, "flash_move", 100.0 * abs(move), event.key)
 
     # Events
 

@@ -9,10 +9,14 @@ from collections.abc import Iterable, Mapping
 
 from quorum.agents.agent import Agent, Handler, State
 from quorum.agents.breakers.board import Board
-from quorum.agents.strategy import Strategy
+from quorum.agents.features import Features
+from quorum.agents.orders import Orders
+from quorum.agents.rules.crossing import would_keep
+from quorum.agents.strategy import KILLED, Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
+from quorum.schemas.events.execution import OrderFilled
 
 
 class Closing(Agent[State]):
@@ -20,10 +24,10 @@ class Closing(Agent[State]):
 
     name = "closing"
 
-    def __init__(self, book: Book, board: Board, strategy: Strategy) -> None:
+    def __init__(self, book: Book, board: Board, strategy: Strategy, features: Features, orders: Orders) -> None:
         """This agent must be restored after `board` and `strategy`."""
         super().__init__(book, State())
-        self._board, self._strategy = board, strategy
+        self._board, self._strategy, self._features, self._orders = board, strategy, features, orders
         self._closed: dict[str, str] = {}
 
     def _restored(self) -> None:
@@ -32,8 +36,17 @@ class Closing(Agent[State]):
         self._strategy.keep_out(self.name, self._closed)
 
     def handlers(self) -> Mapping[type[Event], Handler]:
-        """Return handlers for trips and resets."""
-        return {BreakerTripped: self.on_breaker, BreakerReset: self.on_breaker}
+        """Return handlers for trips, resets and fills."""
+        return {BreakerTripped: self.on_breaker, BreakerReset: self.on_breaker, OrderFilled: self.on_order_filled}
+
+    def on_order_filled(self, event: OrderFilled) -> Iterable[Event]:
+        """Keep the wait after a stop or a target that fills before the breaker's exit does."""
+        if event.key in self._closed and (side := self._orders.side_protected_by(event.order)):
+            k, signals = self.lead_of[event.key], self._strategy.state.signals.copy()
+            signals[k, KILLED] = 0  # as it would be without the breaker
+            if would_keep(k, side, self._features.state.rows, signals, self._strategy.rules):
+                self._strategy.spend(k, side)
+        return ()
 
     def on_breaker(self, event: BreakerTripped | BreakerReset) -> Iterable[Event]:
         """Close the positions that an open breaker covers, and release the other instruments."""

@@ -12,9 +12,10 @@ import numpy as np
 
 from quorum.agents.agent import Agent, Handler, State
 from quorum.agents.breakers.board import Board, Trip
-from quorum.agents.breakers.windows import LOSS, PARTS, RING, Breaches, Windows, measure
+from quorum.agents.breakers.windows import LOSS, LOSS_SLOT_NS, PARTS, RING, Breaches, Windows, extremes, measure
 from quorum.agents.frame import Frame
 from quorum.agents.portfolio import Portfolio
+from quorum.agents.rules.limits import fall_pct
 from quorum.agents.rules.money import subtract
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
@@ -132,6 +133,14 @@ class MarketWatch(Agent[MarketState]):
             value, instrument = self._found.values.item(k, column), "" if column == LOSS else event.key
             answers += self._board.breach(event, self.rules[column], value, instrument)
         return answers
+
+    def check(self, cause: Event, equity: float) -> list[Event]:
+        """Check an equity between two prices against the limit on the loss over 24 hours."""
+        limit, slot = self.book.breakers.max_rolling_loss_pct, cause.observed_at // LOSS_SLOT_NS
+        if limit is None:
+            return []
+        loss = fall_pct(equity, extremes(self._windows().equities, 0, slot, slot, self.state.equity.item(0))[0])
+        return self._board.breach(cause, "rolling_loss", loss) if loss > limit else []
 
     def _windows(self) -> Windows:
         state = self.state

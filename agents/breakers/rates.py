@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from quorum.agents.agent import Agent, Handler, State
 from quorum.agents.breakers.board import Board
 from quorum.agents.orders import Orders
+from quorum.agents.rules.order import NOT_RESTING, SIGN, Order
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed
@@ -50,7 +51,15 @@ class Rates(Agent[RatesState]):
         order, is_bad = self._orders.known(event.order), type(event) is OrderRejected
         if order is None or order.post_only or not (is_bad or order.status == "requested"):
             return ()
+        if type(event) is OrderRejected and self._is_needless(order, event.reason):
+            return ()
         return self._count(event, "rejected_orders", is_bad=is_bad)
+
+    def _is_needless(self, order: Order, reason: str) -> bool:
+        """Return whether an order that reduces was rejected only because another has done its work."""
+        if order.role == "entry":
+            return False
+        return reason == NOT_RESTING or not self._orders.open_on(order.index, -SIGN[order.side])
 
     def on_verdict(self, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
         """Count a model's answer."""

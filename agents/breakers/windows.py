@@ -18,6 +18,7 @@ from quorum.agents.rules.limits import equity_with, fall_pct, is_later, is_whole
 from quorum.schemas.base import NS_PER_DAY
 
 PARTS = 60
+LOSS_SLOT_NS = NS_PER_DAY // PARTS
 RING = 3 * (PARTS + 1)
 """Length of a ring. A slot has its number since 1970, its high and its low."""
 MOVE, SPREAD, LOSS = range(3)
@@ -79,6 +80,15 @@ def move_pct(rings: Floats, k: int, slot: int, prices: tuple[float, float, float
 
 
 @inlined
+def latest(seen: Ints) -> int:
+    """Return when the last price of any instrument was observed."""
+    at = 0
+    for k in range(len(seen)):
+        at = max(at, seen[k, 0])
+    return at
+
+
+@inlined
 def is_calm(high: float, low: float, limit_pct: float) -> bool:
     """Return whether no fall or rise between these bounds can break a limit, with room to spare for rounding."""
     return 100.001 * (high - low) < limit_pct * low
@@ -129,13 +139,18 @@ def measure(
         whole = is_whole(k, now, seen, exposures)
         if max_loss < inf and (whole or is_later(now, seen, seen[k, 0])):
             equity = equity_with(k, price if whole else prices[k], prices, exposures, cash)
-            slot, held = now // (NS_PER_DAY // PARTS), max(equity, last[0])
-            remember(equities, 0, slot, held, equity)  # the last equity held until now, even over a weekend
-            last[0], peak = equity, max(peak, held)
-            if slot < peak_from or not is_calm(peak, equity, max_loss):
-                loss = fall_pct(equity, extremes(equities, 0, slot, slot, equity)[0])
-                trips |= loss > max_loss and is_new_breach(found, 0, LOSS, now, loss)
-                peak_from, peak = slot, extremes(equities, 0, slot, NEVER, equity)[0]
+            priced_at = now if whole else latest(seen)
+            if not whole and is_whole(-1, priced_at, seen, exposures):
+                last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since
+            else:
+                slot = priced_at // LOSS_SLOT_NS
+                remember(equities, 0, slot - 1, last[0], last[0])  # it held until just before, even over a weekend
+                remember(equities, 0, slot, equity, equity)
+                last[0], peak = equity, max(peak, equity, last[0])
+                if slot < peak_from or not is_calm(peak, equity, max_loss):
+                    loss = fall_pct(equity, extremes(equities, 0, slot, slot, equity)[0])
+                    trips |= loss > max_loss and is_new_breach(found, 0, LOSS, now, loss)
+                    peak_from, peak = slot, extremes(equities, 0, slot, NEVER, equity)[0]
         prices[k], seen[k, 0], seen[k, 1] = price, now, max(ended, seen[k, 1])
         if trips:
             return i

@@ -114,8 +114,11 @@ class Exits(Agent[ExitsState]):
             if price >= float(move.at) and move.stop > position.stop:
                 position.stop, position.stop_kind = move.stop, move.kind
         if trades := [trade for trade in self._trades(view) if price >= float(trade.at)]:
-            trade = trades[-1]
-            yield from self._add(cause, view, trade) if isinstance(trade, Add) else self._reduce(cause, position, trade)
+            trade, k = trades[-1], position.index
+            if isinstance(trade, Reduce):
+                yield from self._reduce(cause, position, trade)
+            elif self.index_of.get(cause.key) == k or self._features.state.seen.item(k, f.SEEN_AT) >= cause.observed_at:
+                yield from self._add(cause, view, trade)  # otherwise its price is old, and it waits for the next
         elif position.adds >= settings.max_adds and not self.state.has_warned and self._is_idle(position):
             self.state.has_warned = resize(view, settings) > ZERO
             if self.state.has_warned:
@@ -234,15 +237,19 @@ class Exits(Agent[ExitsState]):
             return ()
         with localcontext(CONTEXT):
             held = self._portfolio.quantity(order.index) * SIGN[order.side]
-            if order.first_price and ZERO < held <= event.quantity:
+            opens = order.first_price and ZERO < held <= event.quantity
+            if opens:
                 positions[event.key] = self._opened(event, order)
             position = positions.get(event.key)
             if position and order.role == "entry" and held > ZERO:
                 position.entries = list(dict.fromkeys((*position.entries, event.order)))
                 position.largest = max(position.largest, held)
                 position.fraction += position.fraction_per_unit * event.quantity
+                if order.adds and (opens or position.is_stopped or position.is_leftover):
+                    position.is_leftover, position.may_add = True, False
+                    position.pauses.pop("leftover", None)
             elif position and order.protects in position.entries:
-                position.may_add = False
+                position.is_stopped, position.may_add = True, False
                 return self._orders.cancel_entries(
                     event, f"its {order.role} has traded", order.index, OTHER[order.side]
                 )
@@ -292,10 +299,10 @@ class Exits(Agent[ExitsState]):
 
     def _settle(self, cause: Event, position: Managed) -> list[Event]:
         """Request the stops that are not where they should be, and set the next price and time to act on."""
-        answers: list[Event] = []
+        answers = self._close_leftover(cause, position)
         self._reset_due(cause)
         self.state.levels[position.index] = NO_LEVEL
-        if not self._is_kept(position):
+        if answers or not self._is_kept(position):
             return answers
         with localcontext(CONTEXT):
             view = self._view(position)
@@ -306,6 +313,13 @@ class Exits(Agent[ExitsState]):
                 for entry in position.entries:
                     answers += self._orders.tighten(cause, entry, price, position.stop_kind)
         return answers
+
+    def _close_leftover(self, cause: Event, position: Managed) -> list[Event]:
+        """Close what an add has filled too late. An exit that fails is proposed again after a bar."""
+        if not position.is_leftover or "leftover" in position.pauses or not self._is_kept(position):
+            return []
+        position.pauses["leftover"] = cause.observed_at + self.book.features.bar_s * NS_PER_S
+        return [self._propose(cause, position, 0, "an add has filled after its position was stopped or closed")]
 
     def _reset_due(self, cause: Event) -> None:
         times = (at for each in self.state.positions.values() for at in (self._ends_at(each), *each.pauses.values()))

@@ -44,6 +44,10 @@ class Managed(msgspec.Struct, kw_only=True):
     added_at: Decimal
     """Price of the last attempt to add, or of the first fill."""
     adds: int = 0
+    is_stopped: bool = False
+    """Whether a stop or a target has traded."""
+    is_leftover: bool = False
+    """Whether an add has filled after that, or after the position was closed."""
     may_add: bool = True
     fraction: Decimal
     """Part of a full entry that the position stands for."""
@@ -52,7 +56,7 @@ class Managed(msgspec.Struct, kw_only=True):
     refusals: int = 0
     """Number of times that the venue has not taken a moved stop."""
     pauses: dict[str, int] = {}
-    """Times until which a `stop`, an `add` or a `time_exit` is not tried again."""
+    """Times until which a `stop`, an `add`, a `time_exit` or the exit of a `leftover` is not tried again."""
 
 
 class View(NamedTuple):

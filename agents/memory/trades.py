@@ -135,13 +135,13 @@ class Trades(Agent[TradesState]):
 
     def on_trade_proposed(self, event: TradeProposed) -> Iterable[Event]:
         """Keep the situation of an entry, which may have to wait for a person, and recall similar trades."""
-        if event.target == "flat" or event.adds:
+        if event.target == "flat":
             return ()
         proposed, key = self.state.proposed, event.instrument
         situation = proposed[event.id] = self.situation(event)
         if len(proposed) > MAX_PENDING:
             del proposed[next(iter(proposed))]
-        if self.book.rag is None:
+        if self.book.rag is None or event.adds:
             return ()
         neighbours = similar(self.closed, situation.vector, event.observed_at, self._rag)
         rate = win_rate(neighbours, self._rag)
@@ -165,15 +165,20 @@ class Trades(Agent[TradesState]):
         return ()
 
     def on_position_changed(self, event: PositionChanged) -> Iterable[Event]:
-        """End a trade, begin one, or both. What fills of an entry after its trade has ended is not remembered."""
+        """End a trade, begin one, or both. An add that fills after its trade has ended begins another.
+
+        The late rest of a trade's first entry is not remembered: its situation has been counted.
+        """
         state, k = self.state, self.index_of[event.instrument]
         trip, entry = state.trips[k], state.entries[k]
         side, pnl = trip.side, trip.book(event)
         closed = [self._close(event, entry, side, pnl)] if entry and pnl is not None else []
+        order = self._orders.known(event.order)
         if trip.side != side:
-            order = self._orders.known(event.order)
             opens = order is not None and order.role == "entry" and trip.side != 0
             entry = state.entries[k] = state.approved.pop(order.approval, None) if order and opens else None
+        elif order and order.adds and all(each.approval != order.approval for each in self._orders.under_way(k)):
+            state.approved.pop(order.approval, None)
         if entry:
             entry.opened_at = entry.opened_at or event.observed_at
             entry.notional = max(entry.notional, magnitude(self._portfolio.state.positions[k].cost))

@@ -48,14 +48,20 @@ def fall_pct(value: float, start: float) -> float:
 
 @inlined
 def trips(equity: float, peak: float, terms: Terms, now: int) -> int:
-    """Return the bits of the limits that equity breaks. `peak` is the highest equity up to `now`.
+    """Return the bits of the limits that equity breaks. `peak` is the highest equity up to `now`."""
+    return losses(equity, peak, terms.day_start, terms.limits, (terms.drawdown_until, terms.daily_until), now)
+
+
+@inlined
+def losses(equity: float, peak: float, day_start: float, limits: Limits, until: tuple[int, ...], now: int) -> int:
+    """Return the bits of the drawdown and the daily loss, if broken. Their breakers are open `until` these times.
 
     The clock tick that resets a breaker comes after the rows of the same time, so a breach at that time is a new one.
     """
     bits = 0
-    if now >= terms.drawdown_until and fall_pct(equity, peak) > terms.limits.drawdown:
+    if now >= until[0] and fall_pct(equity, peak) > limits.drawdown:
         bits |= DRAWDOWN
-    if now >= terms.daily_until and fall_pct(equity, terms.day_start) > terms.limits.daily_loss:
+    if now >= until[1] and fall_pct(equity, day_start) > limits.daily_loss:
         bits |= DAILY_LOSS
     return bits
 

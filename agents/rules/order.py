@@ -96,6 +96,8 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     """Trigger of a moved stop. It becomes the entry's `protection` once the stop is accepted."""
     replaces: str = ""
     is_replaced: bool = False
+    adds: bool = False
+    """Whether an entry was approved as an add to an open position."""
 
     @property
     def closes_all(self) -> bool:

@@ -84,6 +84,8 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     actions: dict[str, BreakerAction] = {}
     """By breaker, where it differs from the table. So is `resets`."""
     resets: dict[str, Reset] = {}
+    check_fills: bool = False
+    """Whether losses are also checked after each fill and payment. A book's file has it on by default."""
 
     def limit(self, rule: Breaker) -> float | None:
         """Return a breaker's limit; None if it is off or has none."""

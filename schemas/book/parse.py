@@ -14,6 +14,7 @@ FILE_DEFAULTS: dict[str, object] = {
     "risk.confidence_threshold": 0.7,
     "features.regime_bars": 1000,
     "risk.log_checks": True,
+    "breakers.check_fills": True,
     "outcomes.detailed": True,
     "text.compare_facts": True,
 }

@@ -187,6 +187,7 @@ breakers:  # never block exits or stops; null: off (docs/breakers.md)
   rate_window: 20  # how many orders, verdicts or votes are the latest
   actions: {{}}  # by breaker: stop, close, ask or alert, as in {{drawdown: close}}
   resets: {{}}  # by breaker: operator, day_end or cooldown
+  check_fills: true  # check losses after each fill, not only at each price
 
 rag:  # holds entries back if similar trades lost (docs/memory.md); off until you set one of these
   # min_similar_trades: 3  # with fewer, the entry passes

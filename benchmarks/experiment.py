@@ -99,7 +99,7 @@ def main() -> None:
     """Measure, and print one line per run."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--backtests", type=int, default=1000)
-    parser.add_argument("--days", type=int, default=30, help="days of one-minute bars in each backtest")
+    parser.add_argument("--days", type=int, default=10, help="days of one-minute bars in each backtest")
     parser.add_argument("--quick", action="store_true", help="only the first and the last run")
     arguments = parser.parse_args()
     with TemporaryDirectory(prefix="quorum-experiment-") as folder, TemporaryDirectory() as warm:

@@ -104,6 +104,10 @@ consensus:
   prior_outcomes: 20                            # neutral outcomes added to the measured ones
   disagreement_alert_min: 60                    # minimum time between alerts about disagreement; null: no alerts
 
+outcomes:                                       # how predictions turned out (docs/outcomes.md)
+  detailed: true                                # measure excursions and regimes, and publish scorecards
+  scorecard_days: 7                             # period of a scorecard
+
 strategy:
   mode: advisory                                # the rule trades; the vote may veto an entry
   rule: ema_cross                               # or your own file (docs/strategies.md); none: the vote alone decides
@@ -114,6 +118,20 @@ strategy:
   hold_exits: false                             # true: a HOLD vote closes the position
   stop_atr: 10.0                                # stop-loss distance from the entry; a vote may set a closer one
   target_atr: 20.0                              # take-profit distance from the entry; likewise
+
+exits:                                          # managing open positions (docs/exits.md); null: off
+  trail_atr: null                               # the stop follows the price at this distance
+  trail_pct: null                               # the same in percent of the price
+  trail_after_atr: null                         # gain from which it follows; null: at once
+  break_even_atr: null                          # gain at which the stop moves to the entry price plus fees
+  min_step_atr: 0.25                            # smallest move of a stop
+  max_hold_min: null                            # close a position after this time
+  take_profits: []                              # close parts on the way: [{at_atr: 2, close_pct: 50}]
+  add_every_atr: null                           # add to a position each time it has gained this much
+  add_pct: 50.0                                 # size of such an add, in percent of a full entry
+  max_adds: 3                                   # per position
+  follow_rule: false                            # let your own rule tighten the stop and resize an open position
+  min_resize_pct: 10.0                          # smallest change of size that is traded, in percent of a full entry
 
 risk:                                           # percentages are of equity
   order_pct: 20.0                               # notional of a full-conviction trade; the most for any sizing
@@ -127,6 +145,26 @@ risk:                                           # percentages are of equity
   min_kelly_trades: 30                          # sizing kelly: until so many have closed, trades are small
   max_position_pct: 25.0                        # per instrument
   max_exposure_pct: 50.0                        # gross, over all instruments
+  max_net_exposure_pct: null                    # long less short; docs/risk.md explains every check
+  groups: {}                                    # limits on instruments that move together
+  max_quantity: {}                              # largest position, by instrument
+  min_cash_pct: null                            # cash that stays free; 0: never borrow
+  max_initial_margin_pct: null                  # for perpetuals and futures
+  max_maintenance_margin_pct: null              # likewise
+  min_liquidation_distance_pct: null            # price move that the account must survive
+  min_reward_to_risk: null                      # distance to the target over distance to the stop
+  collar_last_bps: null                         # no entry further from the last price
+  collar_mid_bps: null                          # nor from the mid; needs quotes
+  hours: {}                                     # when each venue takes entries (docs/risk.md); to use the example, remove the {}
+  #   nyse:
+  #     zone: America/New_York                  # of the times below
+  #     utc_offsets: {}                         # for other zones: hours ahead of UTC, from each date on
+  #     sessions: [09:30-16:00]                 # 17:00-16:00 begins on the evening before
+  #     days: [mon, tue, wed, thu, fri]         # on which a session ends
+  #     holidays: [2024-12-25]                  # none are built in
+  #     early_closes: {2024-12-24: "13:00"}     # by date
+  restricted: []                                # instruments in which nothing is opened
+  max_open_orders: null                         # entries that are working at once
   max_order_notional: null                      # in USD; null: no limit
   max_orders_per_day: 100                       # null: no limit
   max_price_age_s: 300                          # no entry on an older price
@@ -139,13 +177,26 @@ risk:                                           # percentages are of equity
   may_fall_to: {}                               # the same for lower bounds, which can otherwise only be raised
   code: null                                    # file with your own risk rules and breakers (docs/own-risk.md)
 
-breakers:                                       # block new risk, never exits or stops; null: off
+breakers:                                       # never block exits or stops; null: off (docs/breakers.md)
   max_drawdown_pct: 20.0                        # from peak equity; an operator must resume
-  max_daily_loss_pct: 5.0                       # since midnight UTC; resets at the next midnight
+  max_daily_loss_pct: 2.0                       # since midnight UTC; resets at the next midnight
   max_losing_streak: 8                          # losing trades in a row
   flash_move_pct: 2.0                           # move within one bar; halts the instrument
   max_failed_votes: 20                          # questions in a row without a usable answer
-  cooldown_min: 60                              # pause after a losing streak, a flash move or an outage
+  cooldown_min: 60                              # from the last breach to the reset
+  max_rolling_loss_pct: 5.0                     # from the highest equity of the last 24 hours; alerts
+  max_move_pct: 10.0                            # within the window; a person must then confirm entries
+  move_window_min: 5                            # minutes that this move is measured over
+  max_spread_bps: null                          # from bid to ask; needs quotes
+  max_data_gap_s: null                          # time without prices while the market is open
+  max_slippage_bps: null                        # a fill worse than its expected price
+  max_rejected_orders_pct: 25.0                 # of the latest orders
+  max_failed_verdicts_pct: null                 # of the latest verdicts
+  max_disagreement_pct: null                    # of the latest votes; alerts
+  rate_window: 20                               # how many orders, verdicts or votes are the latest
+  actions: {}                                   # by breaker: stop, close, ask or alert, as in {drawdown: close}
+  resets: {}                                    # by breaker: operator, day_end or cooldown
+  check_fills: true                             # check losses after each fill, not only at each price
 
 rag:                                            # holds entries back if similar trades lost (docs/memory.md); off until you set one of these
   # min_similar_trades: 3                       # with fewer, the entry passes
@@ -156,6 +207,16 @@ rag:                                            # holds entries back if similar 
   # max_age_days: 120                           # older trades do not count, so every refusal ends
   # max_trades: 100000                          # closed trades to keep
   # show_to_models: false                       # put similar trades into every question
+
+lessons:                                        # rules against entries of a kind that has lost (docs/lessons.md)
+  learn: false                                  # true: review closed trades and propose lessons
+  every_hours: 24                               # 24: at midnight UTC; null: only on `quorum nightly`
+  trust: false                                  # true: lessons need no approval
+  min_trades: 20                                # matching trades needed to find a lesson, and again to test it
+  window_trades: 2000                           # latest trades to learn from
+  max_p_value: 0.01                             # of the test on later trades
+  ttl_days: 90                                  # a lesson expires this long after it was proposed
+  avoid: []                                     # your own, such as [[weekday=sun, side=short]]
 
 execution:                                      # how entries are sent (docs/execution-styles.md)
   style: market                                 # or limit, post_only, chase, twap; exits are always immediate

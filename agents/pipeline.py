@@ -140,7 +140,7 @@ class Desk(BulkDesk):
         book, breakers = self.book, self.breakers
         watch = MarketWatch(book, breakers, self.portfolio)
         self.market_watch = watch if book.breakers.uses(watch.rules) else None
-        gauges = (
+        gauges: tuple[MarketWatch | FillWatch | Gaps | Rates | Slippage, ...] = (
             watch,
             *([FillWatch(book, breakers, watch, self.features, self.portfolio)] if book.breakers.check_fills else []),
             Gaps(book, breakers, self.features),

@@ -115,8 +115,8 @@ class Reports:
     def timed(self, report: Event) -> Timed:
         """Return when the desk gets a report: when the session did, or else as late as the order's first one."""
         order = report.order if isinstance(report, OrderAnswer) else ""
-        alike = (each for each in (self._by_id.get(report.id), *self.of(order)) if type(each) is type(report))
-        live = next((each for each in alike if each and each.occurred_at == report.occurred_at), None)
+        alike = (each for each in (self._by_id.get(report.id), *self.of(order)) if isinstance(each, type(report)))
+        live = next((each for each in alike if each.occurred_at == report.occurred_at), None)
         usual_at = max(report.observed_at, report.occurred_at + self._ways_back.get(order, 0))
         at, rank = (live.observed_at, live_rank(live)) if live else (usual_at, FILLS_RANK)
         if isinstance(report, OrderFilled):

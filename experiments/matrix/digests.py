@@ -8,7 +8,7 @@ from hashlib import file_digest, sha256
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
-from quorum import agents, connectors, replay, schemas, strategies
+import quorum
 from quorum.replay.archive.sources import open_archive
 from quorum.replay.cassette.files import SUFFIX
 from quorum.replay.sweep import Sources
@@ -22,8 +22,8 @@ LIBRARIES = ("numpy", "numba", "textblob", "vaderSentiment", "scikit-learn", "xg
 def code_digest() -> str:
     """Return a digest of all that a replay runs. Unlike `this_software`, it covers exchange, voters and metrics."""
     digest = sha256()
-    for package in (schemas, agents, strategies, connectors, replay):
-        root = Path(str(package.__file__)).parent
+    for package in ("schemas", "agents", "strategies", "connectors", "replay"):
+        root = Path(quorum.__file__).parent / package
         for path in sorted(root.rglob("[!.]*")):
             if path.is_file() and "__pycache__" not in path.parts:
                 digest.update(path.relative_to(root).as_posix().encode() + _of_file(path))

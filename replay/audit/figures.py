@@ -16,7 +16,6 @@ from quorum.replay.cassette.gateway import Coverage
 from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.report.ledger import with_kept_ledger
 from quorum.replay.report.outputs import finish
-from quorum.replay.report.page import without_section
 from quorum.replay.rundir import BOOK, LEDGER, REPORT, SUMMARY, TRIPS
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError
@@ -25,6 +24,7 @@ MADE = (SUMMARY, "trades.csv", "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
 OPTIONAL = (TRIPS, REPORT)
 """Files that are checked if they exist: earlier versions wrote no round trips, and the report can be turned off."""
+_OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
 
 
 class RunFacts(msgspec.Struct, kw_only=True):
@@ -75,25 +75,17 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         (again / "log").symlink_to((run_dir / "log").resolve())
         prices.write(again / "prices.parquet")
         summary = finish(again, facts, report=REPORT in made)
-        if REPORT in made:
-            _match_sections(again / REPORT, run_dir, summary.log_sha256)
+        if REPORT in made and (run_dir / LEDGER).is_file():
+            page = again / REPORT
+            page.write_bytes(with_kept_ledger(page.read_bytes(), run_dir / LEDGER, summary.log_sha256))
         for name in made:
             if not (run_dir / name).is_file():
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")
             difference = _difference(run_dir / name, again / name)
             if difference:
-                raise DivergedError(f"{run_dir / name} does not match the log: {difference}")
+                advice = _OTHER_VERSION if name == REPORT else ""
+                raise DivergedError(f"{run_dir / name} does not match the log: {difference}{advice}")
     return made
-
-
-def _match_sections(rebuilt: Path, run_dir: Path, log_sha256: str) -> None:
-    """Give a rebuilt report the sections of the run's own: older ones have no attribution, and some have a ledger."""
-    page = rebuilt.read_bytes()
-    if b'<section id="attribution"' not in (run_dir / REPORT).read_bytes():
-        page = without_section(page, "attribution")
-    if (run_dir / LEDGER).is_file():
-        page = with_kept_ledger(page, run_dir / LEDGER, log_sha256)
-    rebuilt.write_bytes(page)
 
 
 def _difference(recorded: Path, rebuilt: Path) -> str:

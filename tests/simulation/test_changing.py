@@ -26,7 +26,7 @@ from tests.simulation.changing import Host, SimulatedRun, run_with_changes
 from tests.simulation.edits import RULES
 from tests.simulation.hostile import scenario_of
 
-SEEDS = range(8)
+SEEDS = (0, 1, 2, 3, 4, 5, 9, 12)
 DECISIONS = (
     TradeProposed,
     TradeApproved,

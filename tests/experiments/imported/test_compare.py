@@ -100,7 +100,7 @@ def test_reads_the_latest_zip_with_a_scaled_trade(tmp_path: Path) -> None:
         archive.writestr("r.json", result(TRADE | {"is_short": True}, TRADE | {"orders": orders}, names="AB"))
     written(tmp_path / LATEST, '{"latest_backtest": "renamed.zip"}')
     plain, scaled = read_freqtrade(tmp_path, "B").trades
-    assert (plain.side, plain.fees, plain.net) == ("short", pytest.approx(6.4), 13.6)
+    assert (plain.side, round(plain.fees, 9), plain.net) == ("short", 6.4, 13.6)
     assert (scaled.quantity, scaled.entry_price, scaled.exit_price, scaled.fees) == pytest.approx((3, 95, 105, 12.2))
 
 

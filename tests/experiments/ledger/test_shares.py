@@ -180,8 +180,8 @@ def test_a_report_with_a_ledger_is_still_audited(tmp_path: Path) -> None:
     for forged in (b"What each voter earned", b"Where the result of"):
         report.write_bytes(page.replace(forged, b"Forged"))
         assert quorum("audit", tmp_path).code == 1
-    report.write_bytes(without_section(page, "attribution"))  # as older versions wrote it
-    assert quorum("audit", tmp_path).code == 0
+    report.write_bytes(without_section(page, "attribution"))
+    assert "if another version of Quorum wrote this page" in quorum("audit", tmp_path).err
     kept.write_text(kept.read_text().replace('"log_sha256": "', '"log_sha256": "0'))
     assert "belongs to another run" in quorum("audit", tmp_path).err
     kept.write_text(kept.read_text().replace('"0.00"', '"1E99"'))

@@ -23,6 +23,7 @@ from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.files import Place
+from quorum.replay.archive.past import Past
 from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.cassette.apply import RecordedAnswers, counts_answers, load_recorded_answers
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, parameters_of
@@ -67,6 +68,8 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     archive: Place
     start_ns: int | None = None
     end_ns: int | None = None
+    warm_from_ns: int | None = None
+    """Indicators may warm up on market data from this time to the start. With None, they start cold."""
     verdicts: Place | None = None
     """Recorded verdicts: a run's folder, a cassette or an archive. None means that voters are asked."""
     cassette: Path | None = None
@@ -98,6 +101,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """The book's return on each of the days, as a fraction."""
     market: tuple[float, ...] = ()
     """The return of buy and hold on each of the days."""
+    warmed: bool | None = None
+    """Whether earlier data sufficed to warm the indicators; None if no warm-up was asked for."""
     trial: Trial | None = None
     """The run's entry for `record_trials`."""
     failure: str = ""
@@ -197,9 +202,9 @@ def ask_models(
     if sources.cassette is None or not asking:
         return
     recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
-    span = Span(sources.archive, sources.start_ns, sources.end_ns)
+    span = Span(sources.archive, sources.start_ns, sources.end_ns, sources.warm_from_ns)
     distinct = list({question_settings(book): book for book in asking}.values())
-    run = recorded_run(distinct[0], *span)
+    run = recorded_run(distinct[0], *span[:3])
     for book in distinct:
         ends = book is distinct[-1]
         asked = record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping, run=run, ends=ends)
@@ -216,6 +221,8 @@ class SharedData:
         self._inputs: list[Event] = list(archived_inputs(source))
         recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
         self._recorded = recorded
+        since = sources.warm_from_ns
+        self._past = None if since is None else Past(sources.archive, book, since, sources.start_ns)
         self._asked = None if sources.cassette is None else load_asked(sources.cassette)
         self._run = sources.verdicts
         self._loaded: dict[bytes, RecordedAnswers | None] = {}
@@ -235,14 +242,17 @@ class SharedData:
         log = SweepLog()
         desk, recorded = Desk(book, REPLAY), self._recorded_answers(book)
         try:
-            engine = Engine(desk, SimulatedExchange(book), gateway, log, recorded, predictor_of(book))
+            predictor = predictor_of(book)
+            warmed = self._past.warm(desk, predictor) if self._past else None
+            engine = Engine(desk, SimulatedExchange(book), gateway, log, recorded, predictor)
             with gc_paused():
                 for _ in engine.run(self._frames, self._inputs):
                     pass
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
         closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))
-        return log.outcome(setting, book, self._priced, closes, self._prices(book))
+        outcome = log.outcome(setting, book, self._priced, closes, self._prices(book))
+        return msgspec.structs.replace(outcome, warmed=warmed)
 
     def _prices(self, book: Book) -> Prices:
         """Return the prices at a book's marks."""

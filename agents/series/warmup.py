@@ -14,7 +14,7 @@ import numpy as np
 
 from quorum.agents.frame import Floats, Frame, Ints
 from quorum.agents.series import bars as b
-from quorum.agents.series.evaluate import SHOWN, Interpreter
+from quorum.agents.series.evaluate import SHOWN, Evaluate, Interpreter
 from quorum.agents.series.graph import Graph, Input, Node
 
 TRIAL_BARS = 64
@@ -96,14 +96,24 @@ def _invented(graph: Graph, closes: Floats, now_s: int, first: int) -> Floats:
     return bars
 
 
-def learned(graph: Graph, instruments: Sequence[str], frames: Iterable[Frame]) -> bytes:
-    """Return the state of a rule's indicators after this market data. Raises ValueError if one of them fails."""
-    evaluate = Interpreter(replace(graph, nodes=(*graph.nodes[:-1], graph.nodes[-1]._replace(kind="table"))))
+def without_rule(graph: Graph) -> Graph:
+    """Return a graph that computes the same indicators, but does not call the rule."""
+    return replace(graph, nodes=(*graph.nodes[:-1], graph.nodes[-1]._replace(kind="table")))
+
+
+def advance(graph: Graph, evaluate: Evaluate, frames: Iterable[Frame]) -> tuple[Floats, Floats]:
+    """Return a graph's values and forming bars after this market data. Raises ValueError if an indicator fails."""
     values, forming = graph.initial(), graph.nothing_forming()
     for frame in frames:
         bars = b.closed_bars(frame.columns, 0, len(frame), forming, graph.timeframes, in_step=graph.in_step)
         if len(bars) and (failure := evaluate(bars, values).failure):
             raise ValueError(failure)
+    return values, forming
+
+
+def learned(graph: Graph, instruments: Sequence[str], frames: Iterable[Frame]) -> bytes:
+    """Return the state of a rule's indicators after this market data. Raises ValueError if one of them fails."""
+    values, forming = advance(graph, Interpreter(without_rule(graph)), frames)
     state = _Learned(graph.keys, tuple(instruments), values.ravel().tolist(), forming.ravel().tolist())
     return msgspec.msgpack.encode(state)
 

@@ -56,4 +56,4 @@ def _periods(matrix: Matrix) -> tuple[Window, ...]:
     periods = sorted(spans, key=lambda span: span[0] or 0)
     if any(end is None or start is None or start < end for (_, end), (start, _) in pairwise(periods)):
         raise BookError("periods overlap, so some days would count twice; end each before the next begins")
-    return tuple(periods)
+    return tuple(Window(*span) for span in periods)

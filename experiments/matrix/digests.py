@@ -34,10 +34,12 @@ def code_digest() -> str:
 
 
 def data_digest(sources: Sources, book: Book) -> str:
-    """Return a digest of a time span and of the files that a book reads in it. Raises ArchiveError."""
-    archive = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
+    """Return a digest of a time span and the files that a book reads in it or may warm up on. Raises ArchiveError."""
+    span = sources.start_ns, sources.end_ns, sources.warm_from_ns
+    first = sources.start_ns if sources.warm_from_ns is None else sources.warm_from_ns
+    archive = open_archive(sources.archive, book, first, sources.end_ns)
     files = [(each.kind, each.sha256) for each in archive.inputs()]
-    return sha256(repr((sources.start_ns, sources.end_ns, files, sorted(archive.refused.items()))).encode()).hexdigest()
+    return sha256(repr((span, files, sorted(archive.refused.items()))).encode()).hexdigest()
 
 
 def cassette_history(cassette: Path | None) -> list[str]:

@@ -1,7 +1,8 @@
 """Turns a matrix's validation into time windows to replay.
 
 Each unbroken run of days is its own replay. Slices of one long replay would be cheaper, but positions, breakers and
-the memory of trades would carry what happened on test days into the training days after them.
+the memory of trades would carry what happened on test days into the training days after them. Indicators warm up on
+earlier prices, but for the same reason never on a split's test or embargo days when it trains.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import numpy as np
 from quorum.agents.frame import Ints
 from quorum.experiments.matrix.plan import BookFile, Plan, Window
 from quorum.experiments.matrix.spec import WalkForward
-from quorum.experiments.splits import Leg, combinatorial_paths, combinatorial_splits, walk_forward
+from quorum.experiments.splits import Leg, Split, combinatorial_paths, combinatorial_splits, walk_forward
 from quorum.replay.archive.sources import open_archive
 from quorum.schemas.base import NS_PER_DAY
 
@@ -48,18 +49,24 @@ def folds_of(plan: Plan) -> Folds:
         splits = combinatorial_splits(count, how.groups, how.test_groups, purge=purge, embargo=how.embargo_days)
         paths = combinatorial_paths(count, how.groups, how.test_groups)
 
-    def window(rows: Ints) -> Window:
+    def window(rows: Ints, warm_from: int = 0) -> Window:
         start, end = int(days[rows[0]]) * NS_PER_DAY, int(days[rows[-1]] + 1) * NS_PER_DAY
-        return max(start, period[0] or start), min(end, period[1] or end)
+        return Window(max(start, period.start or start), min(end, period.end or end), warm_from)
+
+    def training(split: Split) -> tuple[Window, ...]:
+        runs = np.split(split.train, np.flatnonzero(np.diff(split.train) > 1) + 1)
+        return tuple(
+            window(run, int(days[run[0] - purge]) * NS_PER_DAY if run[0] > split.test[0] else 0) for run in runs
+        )
 
     return Folds(
-        [tuple(map(window, np.split(train, np.flatnonzero(np.diff(train) > 1) + 1))) for train, _ in splits],
+        list(map(training, splits)),
         [[Holdout(leg.split, window(leg.rows), tuple(days[leg.rows].tolist())) for leg in path] for path in paths],
     )
 
 
 def _priced_days(file: BookFile, period: Window) -> Ints:
     days, last = np.empty(0, np.int64), 0
-    for frame in open_archive(file.archive, file.build(file.data), *period).frames():
+    for frame in open_archive(file.archive, file.build(file.data), period.start, period.end).frames():
         days, last = np.union1d(days, frame.observed_at // NS_PER_DAY), int(frame.observed_at[-1])
     return days if last % NS_PER_DAY else days[:-1]  # a last bar that closes at midnight begins no new day

@@ -81,6 +81,7 @@ def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[Row])
         columns[name] = [None if outcome.failure else getattr(outcome, name) for outcome in outcomes]
     for metric in CURVE_METRICS:
         columns[metric.name] = pa.array([outcome.metrics.get(metric.name) for outcome in outcomes], pa.float64())
+    columns["warmed"] = pa.array([outcome.warmed for outcome in outcomes], pa.bool_())
     for name in ("at", "why"):
         columns[f"stopped_{name}"] = pa.array([getattr(one.stopped, name, None) for one in outcomes], pa.string())
     return pa.table(columns | {"failure": pa.array([outcome.failure or None for outcome in outcomes], pa.string())})

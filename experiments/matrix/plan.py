@@ -19,10 +19,17 @@ from quorum.replay.archive.files import Place
 from quorum.replay.sweep import Build, Scalar, Setting, with_values
 from quorum.schemas.book.book import Book
 
-Window = tuple[int | None, int | None]
-"""Start and exclusive end of a replay in ns; None is that of the archive."""
 SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
 """Settings of the simulated exchange that a seed varies."""
+
+
+class Window(NamedTuple):
+    """Start and exclusive end of a replay in ns; None is that of the archive."""
+
+    start: int | None
+    end: int | None
+    warm_from: int | None = None
+    """Earliest time whose prices may warm the indicators. A period has none: it starts cold, like `quorum replay`."""
 
 
 class BookFile(NamedTuple):

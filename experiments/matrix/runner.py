@@ -79,11 +79,15 @@ class Runner:
         return self._built[candidate]
 
     def _job(self, row: Row) -> Job:
-        candidate, (start, end) = row.candidate, row.window
+        candidate, (start, end, warm_from) = row.candidate, row.window
         book = self.books[row] = drawn(self._book(candidate), row.seed, row.sample)
         cassette = self._asker.cassette if asked_outside(book) else None
         sources = Sources(
-            archive=self.plan.books[candidate.book].archive, start_ns=start, end_ns=end, cassette=cassette
+            archive=self.plan.books[candidate.book].archive,
+            start_ns=start,
+            end_ns=end,
+            warm_from_ns=warm_from,
+            cassette=cassette,
         )
         data = sources, archive_settings(book)
         if data not in self._digests:
@@ -99,5 +103,5 @@ class Runner:
         stored = self._store.find(job.key, history[-1:] if sources.cassette and not asks(book) else history)
         if stored or not asks(book):
             return stored
-        missing = self._asker.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns))
+        missing = self._asker.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, sources.warm_from_ns))
         return failure(missing) if missing else None

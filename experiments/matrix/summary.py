@@ -26,6 +26,7 @@ from quorum.replay.measures.comparison import sweep_caveats
 from quorum.replay.sweep import Outcome, Setting
 
 HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."
+MAX_WINDOWS_NAMED = 3
 
 
 class Entry(msgspec.Struct, frozen=True):
@@ -82,7 +83,12 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         name=plan.name,
         conclusion=verdict.sentence if verdict else no_winner,
         out_of_sample=_out_of_sample(paths),
-        caveats=[*(verdict.caveats if verdict else ()), *_caveats(runner, found.ranking), *_test_caveats(found)],
+        caveats=[
+            *(verdict.caveats if verdict else ()),
+            *_caveats(runner, found.ranking),
+            *_test_caveats(found),
+            *_cold_caveats(runner, folds, found),
+        ],
         verdict=verdict,
         rows=len(runner.outcomes),
         failures=dict(failures.most_common()),
@@ -104,7 +110,7 @@ def _entry(one: Score) -> Entry:
 
 
 def _dates(window: Window) -> str:
-    start, end = window
+    start, end, _ = window
     return f"{day(start or 0)} to {day((end or 0) - 1)}"
 
 
@@ -171,6 +177,24 @@ def _caveats(runner: Runner, ranking: Sequence[Score]) -> Iterator[str]:
     )
 
 
+def _cold_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str]:
+    cold = {row.window for row, outcome in runner.outcomes.items() if outcome.warmed is False}
+    training = cold & {window for split in folds.training for window in split}
+    tests = {each.window for each, outcomes in found.tested.items() if any(one.warmed is False for one in outcomes)}
+    earlier = "add earlier data, or start `periods` later"
+    for kind, windows, advice in (
+        ("training windows", {each for each in training if not each.warm_from}, earlier),
+        ("training windows that follow test days", {each for each in training if each.warm_from}, "raise `purge_days`"),
+        ("test windows", tests, earlier),
+    ):
+        if dates := sorted(map(_dates, windows)):
+            more = f" and {len(dates) - MAX_WINDOWS_NAMED} more" if len(dates) > MAX_WINDOWS_NAMED else ""
+            yield (
+                f"Indicators could not be warmed for some {kind} ({', '.join(dates[:MAX_WINDOWS_NAMED])}{more}), so"
+                f" slow rules start late there; {advice}."
+            )
+
+
 def _test_caveats(found: Findings) -> Iterator[str]:
     if empty := [ranking[0] for ranking in found.training if ranking[0].excluded and ranking[0].metrics]:
         yield (
@@ -181,4 +205,4 @@ def _test_caveats(found: Findings) -> Iterator[str]:
     if stopped := sum(any(outcome.stopped for outcome in test) for test in tests):
         yield f"The book stopped early in {stopped} of {len(tests)} test windows; each next window starts it again."
     if idle := sum(not any(outcome.fills or outcome.failure for outcome in test) for test in tests):
-        yield f"Nothing was traded in {idle} of {len(tests)} test windows; indicators warm up again in each."
+        yield f"Nothing was traded in {idle} of {len(tests)} test windows."

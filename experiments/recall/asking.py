@@ -44,7 +44,7 @@ def ask(
     if not models:
         return known
     tested = replace(book, analysts=replace(book.analysts, models=models, screen=""))  # others need no API key
-    with Recording(tested, cassette, f"memory-{recorded_run(book, *span)}", own_book_clients) as recording:
+    with Recording(tested, cassette, f"memory-{recorded_run(book, *span[:3])}", own_book_clients) as recording:
         asked = recording.asked
         recording.ask([each for plan in plans for each in _unanswered(book, plan, asked.recorded)], on_asked, stopping)
         if stopping.is_set():

@@ -64,7 +64,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
         )
     length = bar_count * interval_ns
     while True:
-        found = _bars(open_archive(archive, book, max(1, last - length), now), interval_ns)
+        found = bars_in(open_archive(archive, book, max(1, last - length), now), interval_ns)
         if length >= last - first or all(len(bars) >= bar_count for bars in found):
             break
         length *= 2
@@ -94,7 +94,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     return events
 
 
-def _bars(source: Archive, interval_ns: int) -> list[Bars]:
+def bars_in(source: Archive, interval_ns: int) -> list[Bars]:
     """Return each instrument's closed bars, from the best of the sources that it has."""
     kinds: dict[int, list[Bars]] = {kind: [{} for _ in source.instruments] for kind in SOURCES}
     for frame in source.frames():

@@ -41,6 +41,10 @@ BUFFERED_ROWS = 2 * READ_ROWS
 """Rows to read at a time, divided among all file sequences."""
 
 
+class NoMarketDataError(ArchiveError):
+    """An archive has no row of a book's instruments in a time span."""
+
+
 class Input(msgspec.Struct, frozen=True):
     """All files of one kind that a replay read."""
 
@@ -164,7 +168,9 @@ class Archive:
             if not found.isdisjoint(self.instruments):
                 return
         held = f", only for {', '.join(sorted(found))}" if found else ""
-        raise ArchiveError(f"{self.root}: has no market data for {', '.join(self.instruments)} in this time span{held}")
+        raise NoMarketDataError(
+            f"{self.root}: has no market data for {', '.join(self.instruments)} in this time span{held}"
+        )
 
     def _market_files(self) -> list[SourceFile]:
         return [file for file in self.files if file.kind in MARKET_KINDS]

@@ -24,6 +24,7 @@ from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.archive.files import Place
+from quorum.replay.archive.past import Past
 from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.cassette.ask import ModelClients, Recording, interrupted, recorded_run
 from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
@@ -52,6 +53,8 @@ class Span(NamedTuple):
     archive: Place
     start_ns: int | None
     end_ns: int | None
+    warm_from_ns: int | None = None
+    """Indicators may warm up on market data from this time to the start. With None, they start cold."""
 
 
 class Collector:
@@ -91,7 +94,10 @@ def missing(
     wants = replace(book, on_unrecorded="ask")
     source = open_archive(span.archive, wants, span.start_ns, span.end_ns)
     collector = Collector(ReplayGateway(wants, recorded, offline_voters(wants), asked), book.analysts.screen, ask)
-    engine = Engine(Desk(wants, REPLAY), SimulatedExchange(wants), collector, NoLog(), predictor=predictor_of(wants))
+    desk, predictor = Desk(wants, REPLAY), predictor_of(wants)
+    if span.warm_from_ns is not None:
+        Past(span.archive, wants, span.warm_from_ns, span.start_ns).warm(desk, predictor)
+    engine = Engine(desk, SimulatedExchange(wants), collector, NoLog(), predictor=predictor)
     for _ in engine.run(source.frames(), archived_inputs(source)):
         on_progress(Progress(*source.span, engine.now, engine.seq))
         engine.stop = stopping.is_set()
@@ -144,7 +150,7 @@ def record_span(
 
     Recordings with the same `run` share one `per_run_usd`, until one that `ends` the run has all its answers.
     """
-    with Recording(book, cassette, run or recorded_run(book, *span), make) as recording:
+    with Recording(book, cassette, run or recorded_run(book, *span[:3]), make) as recording:
         ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
         while (
             requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask)

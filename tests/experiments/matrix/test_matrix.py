@@ -18,12 +18,13 @@ import pytest
 from benchmarks.stubmodel import stub_model
 from quorum.cli.experiments import experiment
 from quorum.experiments.matrix import runner, worker
-from quorum.experiments.matrix.outputs import PAGE, RESULTS, SUMMARY
+from quorum.experiments.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
 from quorum.experiments.matrix.plan import SEEDED
 from quorum.experiments.matrix.store import Store
+from quorum.replay.cassette.files import read_entries
 from quorum.replay.formats import day
 from quorum.replay.pool import Result, Task
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, Event
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
 from tests.replay.cassettes import model
@@ -36,6 +37,7 @@ BOOK: dict[str, Any] = {
     "venue": {"max_volume_pct": None},
 }
 SIZES = {"risk.order_pct": [1, 5]}
+DAILY = {"method": "walk_forward", "train_days": 1, "test_days": 1}
 SEARCH = {"trials": 12, "parameters": {"risk.order_pct": {"low": 1.0, "high": 9}, "features.ema_fast": [2, 4, 6]}}
 
 
@@ -173,6 +175,40 @@ def test_a_walk_forward_compounds_its_test_windows(lab: Lab) -> None:
     summary = lab.summary(parameters=SIZES, validation={"method": "walk_forward", "train_days": 2, "test_days": 2})
     first, second = (row["end_equity"] / 100_000 for row in lab.rows() if row["tests_splits"])
     assert summary["paths"][0]["total_return_pct"] == pytest.approx(100 * (first * second - 1), abs=1e-6)
+
+
+def test_a_rule_that_is_slower_than_a_window_trades_in_it_unless_history_is_lacking(lab: Lab) -> None:
+    lab.write_book(features={"ema_fast": 3, "ema_slow": 70}, instruments=[{"id": BTC, "shortable": True}])
+    summary = lab.summary(validation=DAILY)
+    rows = [row for row in lab.rows() if row["start"]]
+    assert [(row["warmed"], row["fills"] > 0) for row in rows] == [(False, False), (False, True), *[(True, True)] * 4]
+    assert f"could not be warmed for some training windows ({day(DAY)} to" in str(summary["caveats"])
+    assert pq.read_metadata(lab.out / RETURNS).num_rows == 6 + len(rows)
+
+
+def test_a_window_is_replayed_again_if_the_days_that_warm_it_change(lab: Lab) -> None:
+    later = [{"from": day(DAY + 4 * NS_PER_DAY)}]
+    assert [lab.replays(validation=DAILY, periods=later) for _ in range(2)] == [3, 0]
+    lab.write_market(mirrored=[3])
+    assert lab.replays(validation=DAILY, periods=later) == 2
+
+
+def test_training_after_test_days_warms_up_on_the_purged_days_alone(lab: Lab) -> None:
+    how = {"method": "cross_validation", "groups": 6, "embargo_days": 0}
+    summary = lab.summary(validation=how, parameters={"features.ema_slow": [60, 61]})
+    assert [row["warmed"] for row in lab.rows() if 0 in row["trains_splits"]] == [True, False]
+    assert "raise `purge_days`" in str(summary["caveats"])
+
+
+@pytest.mark.slow
+def test_a_model_is_asked_the_questions_of_warm_windows_and_none_about_their_past(lab: Lab) -> None:
+    with stub_model() as stub:
+        asked = {"models": ["one"], "every_min": 30}
+        lab.write_book(models={"one": model(stub)}, analysts=asked, consensus={"agree": 1})
+        start = DAY + 4 * NS_PER_DAY
+        lab.summary(budget_usd=5, validation=DAILY, periods=[{"from": day(start)}])
+    assert [row["warmed"] for row in lab.rows()].count(True) == 2
+    assert min(what.observed_at for *_, what in read_entries(lab.out / "cassette") if isinstance(what, Event)) >= start
 
 
 def test_two_of_six_groups_give_five_paths_that_stay_in_cash_without_a_winner(lab: Lab) -> None:

@@ -1,0 +1,85 @@
+"""Warms a replay's indicators on the market data before its start. Nothing else in the book sees that data.
+
+A live book gets its history as a command, which must be signed, small, and safe after a gap. A replay continues at the
+very next row, so its indicators are set directly, and a rule keeps the bars that are still forming.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import numpy as np
+
+from quorum.agents.features import BARS, bars_needed
+from quorum.agents.frame import Floats, Frame
+from quorum.agents.pipeline import Desk
+from quorum.agents.rules.indicators import learn
+from quorum.agents.series.graph import Graph
+from quorum.agents.series.warmup import advance, bars_until_warm, is_warm, without_rule
+from quorum.replay.archive.files import Place
+from quorum.replay.archive.history import SETTLED, bars_in
+from quorum.replay.archive.sources import Archive, NoMarketDataError, open_archive
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.strategies.compile import Compiled
+from quorum.strategies.model.predictor import BatchPredictor
+
+
+class Past:
+    """The market data from `from_ns` to before `start_ns`, for books with the instruments of `book`."""
+
+    def __init__(self, archive: Place, book: Book, from_ns: int, start_ns: int | None) -> None:
+        """Find where the data begins. There may be none."""
+        self._archive, self._book, self._end = archive, book, start_ns or 0
+        whole = self._open(from_ns)
+        self._first = whole.span[0] if whole else self._end
+        self._found: dict[tuple[int, int], tuple[Archive | None, list[Floats]]] = {}
+
+    def warm(self, desk: Desk, predictor: BatchPredictor | None) -> bool:
+        """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
+        book, features, periods = desk.book, desk.features, desk.book.features
+        # This must not depend on the rule: books with the same features share their questions to models.
+        longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, periods.regime_bars or 0)
+        for k, bars in enumerate(self._latest(periods.bar_s, longest)[1]):
+            if len(bars):
+                learn(features.state.rows, k, bars, features.settings)
+        needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
+        is_enough = bool(features.state.rows[:, BARS].min() >= needed)
+        if desk.rule:
+            graph = desk.rule.graph
+            try:
+                values, forming = advance(graph, Compiled(without_rule(graph)), self._frames(graph))
+            except ValueError as error:
+                raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
+            desk.rule.ahead.restart(values, forming)
+            is_enough &= is_warm(graph, values)
+        if predictor:
+            for frame in self._frames(predictor.features.graph):
+                predictor.features.advance(frame)
+            is_enough &= is_warm(predictor.features.graph, predictor.features.values)
+        return is_enough
+
+    def _frames(self, graph: Graph) -> Iterable[Frame]:
+        needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
+        source, _ = self._latest(graph.timeframes[0], needed)
+        return source.frames() if source else ()
+
+    def _latest(self, bar_s: int, needed: int) -> tuple[Archive | None, list[Floats]]:
+        """Return enough data to settle an average of `needed` bars, or all, and each instrument's bars in it."""
+        count = SETTLED << needed.bit_length()  # rounded up, so that the candidates of a search share it
+        length = (count + 2) * bar_s * NS_PER_S  # the bars at both ends may be incomplete
+        while (bar_s, count) not in self._found:
+            start = max(self._first, self._end - length)
+            source = self._open(start)
+            found = bars_in(source, bar_s * NS_PER_S) if source else []
+            if start == self._first or min(map(len, found), default=0) >= count:
+                self._found[bar_s, count] = source, [np.array([bars[n] for n in sorted(bars)]) for bars in found]
+            length *= 2
+        return self._found[bar_s, count]
+
+    def _open(self, start_ns: int) -> Archive | None:
+        try:
+            return open_archive(self._archive, self._book, start_ns, self._end) if start_ns < self._end else None
+        except NoMarketDataError:
+            return None

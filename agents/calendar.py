@@ -47,7 +47,7 @@ class Calendar:
         """Yield the start and the end of each session in ns, from the day before `now` on."""
         today = now // NS_PER_DAY
         for day in range(today - 1, today + HORIZON_DAYS):
-            if self._weekdays[(day + THURSDAY) % 7] and day not in self._holidays:
+            if self._weekdays[weekday_of(day)] and day not in self._holidays:
                 latest = self._early.get(day, DAY_S)
                 for start, end in self._spans:
                     if start < latest:
@@ -67,6 +67,11 @@ def calendars(book: Book) -> list[Calendar | None]:
     """Return the calendar of each instrument; None if its venue never closes."""
     by_venue = {venue: Calendar(hours) for venue, hours in book.risk.hours.items()}
     return [by_venue.get(venue_of(instrument.id)) for instrument in book.instruments]
+
+
+def weekday_of(day: int) -> int:
+    """Return the weekday of a day since 1970; 0 is Monday."""
+    return (day + THURSDAY) % 7
 
 
 def _seconds(time: str) -> int:

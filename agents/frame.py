@@ -6,7 +6,7 @@ this for every agent.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Literal, NamedTuple, cast
 
@@ -94,6 +94,16 @@ class Frame:
     def __len__(self) -> int:
         """Return the number of rows."""
         return len(self.kind)
+
+    @classmethod
+    def joined(cls, frames: Iterable[Frame], instruments: tuple[str, ...]) -> Frame:
+        """Return consecutive frames of these instruments as one."""
+        parts = [cls.of_events([], instruments), *frames]
+        columns = zip(*(part.columns for part in parts), strict=True)
+        kind, instrument, number, occurred_at, observed_at, values = (np.concatenate(column) for column in columns)
+        has_ids = any(part.ids for part in parts)
+        ids = tuple(chain.from_iterable(part.ids or ("",) * len(part) for part in parts)) if has_ids else ()
+        return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids)
 
     def cut(self, lo: int, hi: int) -> Frame:
         """Return rows [lo, hi) as a frame."""

@@ -54,7 +54,6 @@ from quorum.agents.risk.expiry import Expiry
 from quorum.agents.risk.hours import Hours
 from quorum.agents.risk.manual import Manual
 from quorum.agents.risk.routing import Router
-from quorum.agents.risk.size import Size
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS, WATCH_TRIPS
 from quorum.agents.screen import Screen
@@ -94,9 +93,8 @@ class Desk(BulkDesk):
         self.authority = Authority(book)
         checks = book.risk.code
         own_risk = OwnRisk(book, checks, runtime, self.portfolio, self.orders, self.breakers) if checks else None
-        size = Size(book, self.features, self.trades)
         sizer: Sizer = Sizer(
-            book, self.features, self.portfolio, self.breakers, self.orders, self.trades, self.lessons, own_risk, size
+            book, self.features, self.portfolio, self.breakers, self.orders, self.trades, self.lessons, own_risk
         )
         router = Router(book, self.features, sizer, self.strategy, self.orders)
         risk = Risk(book, sizer, self.orders, router)
@@ -136,7 +134,7 @@ class Desk(BulkDesk):
         super().__init__()
 
     def _gauges(self) -> list[Agent[Any]]:
-        """Build the agents that measure for the breakers, and return those whose breakers are on."""
+        """Return the agents that watch for breaches, leaving out those whose breakers are off."""
         book, breakers = self.book, self.breakers
         watch = MarketWatch(book, breakers, self.portfolio)
         self.market_watch = watch if book.breakers.uses(watch.rules) else None

@@ -300,7 +300,7 @@ class Strategy(Agent[StrategyState]):
     # Limits
 
     def on_limits_lifted(self, event: BreakerReset | RulesChanged) -> tuple[Event, ...]:
-        """Retry rejected trades. An alert has rejected none."""
+        """Retry rejected trades. The reset of a breaker that only alerts changes nothing."""
         if type(event) is not BreakerReset or event.action != "alert":
             self.state.signals[:, RETRY_AT] = 0
         return ()

@@ -101,7 +101,7 @@ class WorkingOrders(Agent[OrdersState]):
         return 0
 
     def closed_by(self, order_id: str) -> str:
-        """Return in words which such order has closed a position."""
+        """Describe the stop, target or time exit that has closed a position."""
         order = self.known(order_id)
         kind = order.exit_kind.replace("_", " ") if order and order.exit_kind else "stop or target"
         return f"its {kind} has closed the position"

@@ -65,6 +65,13 @@ def json_text(document: object) -> str:
     return orjson.dumps(document, option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE).decode()
 
 
+def print_json(document: object) -> None:
+    """Print indented JSON. The document may contain structs and decimals."""
+    import msgspec
+
+    sys.stdout.write(json_text(msgspec.to_builtins(document)))
+
+
 class _Guarded:
     """A stream whose text passes through `visible`."""
 

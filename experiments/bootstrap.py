@@ -32,12 +32,12 @@ def stationary_indices(rows: int, samples: int = SAMPLES, *, block: float | None
     return indices
 
 
-def mean_interval(values: Floats, *, block: float | None = None, seed: int = 0) -> Interval:
+def mean_interval(values: Floats) -> Interval:
     """Return the percentile interval of a series' mean. Below about 30 values it is too narrow."""
-    means = values[stationary_indices(len(values), block=block, seed=seed)].mean(axis=1)
+    means = values[stationary_indices(len(values))].mean(axis=1)
     return Interval(*np.quantile(means, (0.025, 0.975)).tolist())
 
 
-def sum_interval(values: Floats, *, block: float | None = None, seed: int = 0) -> Interval:
+def sum_interval(values: Floats) -> Interval:
     """Return the percentile interval of a series' sum."""
-    return Interval(*(bound * len(values) for bound in mean_interval(values, block=block, seed=seed)))
+    return Interval(*(bound * len(values) for bound in mean_interval(values)))

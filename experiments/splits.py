@@ -49,13 +49,8 @@ def walk_forward(rows: int, train: int, test: int, *, purge: int = 0, anchored: 
     ]
 
 
-def purged_kfold(rows: int, folds: int, *, purge: int = 0, embargo: int = 0) -> list[Split]:
-    """Return one split per fold, which tests on that fold and trains on the others."""
-    return combinatorial_splits(rows, folds, 1, purge=purge, embargo=embargo)
-
-
 def combinatorial_splits(rows: int, folds: int, test_folds: int, *, purge: int = 0, embargo: int = 0) -> list[Split]:
-    """Return one split for each way to choose `test_folds` of the folds."""
+    """Return one split for each way to choose `test_folds` of the folds. With 1, this is purged k-fold."""
     if min(purge, embargo) < 0:
         raise QuorumError("purge and embargo cannot be negative; use 0 for none")
     return [_purged(rows, tests, purge, embargo) for tests in combinations(_folds(rows, folds, test_folds), test_folds)]

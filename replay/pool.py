@@ -6,8 +6,9 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
+from contextlib import closing
 from typing import Protocol, TypeVar
 
 from loky import BrokenProcessPool, ProcessPoolExecutor
@@ -70,6 +71,20 @@ class LocalPool:
             self._executors[worker] = _executor()
             future = self._executors[worker].submit(work, task)
         return future
+
+
+def run_in_order(
+    work: Callable[[Task], Result], tasks: Sequence[Task], workers: int
+) -> Generator[Result | None, None, None]:
+    """Yield the results in the order of the tasks; None where a process died. Closing this ends the processes."""
+    finished: dict[int, Result | None] = {}
+    due = 0
+    with closing(LocalPool(workers)) as pool:
+        for index, result in pool.run(work, tasks):
+            finished[index] = result
+            while due in finished:
+                yield finished.pop(due)
+                due += 1
 
 
 def _executor() -> ProcessPoolExecutor:

@@ -8,7 +8,7 @@ Each outcome equals that of `quorum replay` with the same book.
 from __future__ import annotations
 
 import threading
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from copy import deepcopy
@@ -20,6 +20,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.frame import Frame
+from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.files import Place
@@ -37,7 +38,7 @@ from quorum.replay.measures.metrics import CURVE_METRICS, measure
 from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import Stop, TradingWatch
 from quorum.replay.measures.unused import SettingsWatch
-from quorum.replay.pool import DIED, LocalPool
+from quorum.replay.pool import DIED, run_in_order
 from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.trials import Trial, trial_of
@@ -169,14 +170,9 @@ def sweep(
         return
     open_archive(sources.archive, books[0], sources.start_ns, sources.end_ns)
     tasks = [(sources, encode(book), setting) for book, setting in zip(books, settings, strict=True)]
-    finished: dict[int, Outcome] = {}
-    due = 0
-    with closing(LocalPool(workers)) as pool:
-        for index, outcome in pool.run(_outcome, tasks):
-            finished[index] = outcome or Outcome(setting=settings[index], failure=DIED)
-            while due in finished:
-                yield finished.pop(due)
-                due += 1
+    with closing(run_in_order(_outcome, tasks, workers)) as outcomes:
+        for setting, outcome in zip(settings, outcomes, strict=True):
+            yield outcome or Outcome(setting=setting, failure=DIED)
 
 
 def ask_models(
@@ -348,13 +344,9 @@ class SweepLog:
 
     def _round_trips(self) -> int:
         """Count the positions that were closed or reversed."""
-        sides, closed = Counter[str](), 0
-        for event in self._marks:
-            if type(event) is PositionChanged:
-                side = (event.quantity > 0) - (event.quantity < 0)
-                closed += sides[event.instrument] not in (0, side)
-                sides[event.instrument] = side
-        return closed
+        trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
+        changes = (event for event in self._marks if type(event) is PositionChanged)
+        return sum(trips[change.instrument].book(change) is not None for change in changes)
 
 
 def archive_settings(book: Book) -> tuple[object, ...]:

@@ -34,7 +34,7 @@ class BreakersState(State, kw_only=True):
     marks: np.ndarray
     """float64[2]: highest equity, and equity at midnight."""
     open: list[Trip] = msgspec.field(default_factory=list)
-    """Those of the whole book first, each in the order in which they tripped."""
+    """Open breakers in the order in which they tripped, those of the whole book first."""
     old_tripped: dict[Breaker, int] = msgspec.field(default_factory=dict, name="tripped")
     old_halted: dict[str, int] = msgspec.field(default_factory=dict, name="halted")
     """The open breakers of older snapshots. Both are empty once restored."""
@@ -56,7 +56,7 @@ class Board(Agent[BreakersState]):
         return self._first(index, HALTING)
 
     def asks(self, index: int) -> str:
-        """Return the open breaker that has a person confirm the instrument's entries, or an empty string."""
+        """Return the open breaker that requires confirmation of the instrument's entries, or an empty string."""
         return self._first(index, ("ask",))
 
     def closes(self, index: int) -> str:

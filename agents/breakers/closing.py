@@ -20,7 +20,7 @@ from quorum.schemas.events.execution import OrderFilled
 
 
 class Closing(Agent[State]):
-    """Has the strategy close what the breakers close."""
+    """Tells the strategy which instruments an open breaker keeps flat."""
 
     name = "closing"
 
@@ -40,7 +40,7 @@ class Closing(Agent[State]):
         return {BreakerTripped: self.on_breaker, BreakerReset: self.on_breaker, OrderFilled: self.on_order_filled}
 
     def on_order_filled(self, event: OrderFilled) -> Iterable[Event]:
-        """Keep the wait after a stop or a target that fills before the breaker's exit does."""
+        """Make a side wait for a new signal if its stop or target fills before the breaker's exit."""
         if event.key in self._closed and (side := self._orders.side_protected_by(event.order)):
             k, signals = self.lead_of[event.key], self._strategy.state.signals.copy()
             signals[k, KILLED] = 0  # as it would be without the breaker

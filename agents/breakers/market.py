@@ -23,7 +23,7 @@ from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.decisions import Breaker
 
 MIN_ROWS_AHEAD, MAX_ROWS_AHEAD = 256, 32_768
-"""Rows that are checked before a scan: twice as many as the last one took. A scan that stops earlier wastes that."""
+"""Bounds on the rows to check before a scan. Within them, twice as many are checked as the last scan applied."""
 
 
 class MarketState(State, kw_only=True):
@@ -105,7 +105,7 @@ class MarketWatch(Agent[MarketState]):
         return row
 
     def pass_rows(self, frame: Frame, lo: int, hi: int) -> None:
-        """Apply the rows that a scan took, of those that `next_row` has just checked."""
+        """Apply the rows that a scan has passed. `next_row` must have just checked them."""
         self._rows_ahead = min(max(2 * (hi - lo), MIN_ROWS_AHEAD), MAX_ROWS_AHEAD)
         if self._checked and self._checked[0] == hi:
             for array, checked in zip(self._windows(), self._checked[1], strict=True):

@@ -69,7 +69,7 @@ class Exits(Agent[ExitsState]):
         strategy: Strategy,
         rule: OwnRule | ModelRule | None,
     ) -> None:
-        """This agent must handle each event after all those that it is given."""
+        """This agent must handle each event after the agents in its arguments."""
         n = len(book.instruments)
         super().__init__(book, ExitsState(positions={}, levels=np.full((n, 2), NO_LEVEL), proposed=[1.0] * n))
         self._features, self._portfolio, self._orders, self._strategy = features, portfolio, orders, strategy
@@ -200,7 +200,7 @@ class Exits(Agent[ExitsState]):
         return position.opened_at + minutes * NS_PER_MIN
 
     def on_book_changed(self, event: BookChanged) -> Iterator[Event]:
-        """Apply the new settings. A position from before any were set is left alone: its first fill is unknown."""
+        """Apply the new settings. A position opened without `exits` is left alone: its first fill is unknown."""
         for key, k in self.index_of.items():
             if key in self.state.positions:
                 yield from self._settle(event, self.state.positions[key])

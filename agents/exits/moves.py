@@ -47,7 +47,7 @@ class Managed(msgspec.Struct, kw_only=True):
     is_stopped: bool = False
     """Whether a stop or a target has traded."""
     is_leftover: bool = False
-    """Whether an add has filled after that, or after the position was closed."""
+    """Whether an add has filled after a stop or a target traded, or after the position was closed."""
     may_add: bool = True
     fraction: Decimal
     """Part of a full entry that the position stands for."""

@@ -46,7 +46,7 @@ class LessonsState(State, kw_only=True):
     """Conditions that an operator has dismissed, each with the time until which it is not proposed again."""
     review_at: int = NEVER
     missing: int = 0
-    """Number of trades that must still close since the last search."""
+    """Number of trades that must still close before the next search."""
 
 
 class Lessons(Agent[LessonsState]):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from quorum.agents.lessons.search import Case
 from quorum.agents.memory.history import PastTrade
-from quorum.schemas.book.lessons import HOUR_BLOCKS, WEEKDAYS, Conditions
+from quorum.schemas.book.lessons import HOUR_BLOCKS, Conditions
+from quorum.schemas.book.risk import WEEKDAYS
 from quorum.schemas.events.trades import Situation, TradeClosed
 
 

@@ -12,6 +12,7 @@ import msgspec
 
 from quorum.agents.agent import Agent, Handler, State
 from quorum.agents.analysts import Analysts
+from quorum.agents.calendar import weekday_of
 from quorum.agents.features import Features
 from quorum.agents.memory.history import History, Stored
 from quorum.agents.memory.similar import similar, win_rate
@@ -32,8 +33,6 @@ from quorum.schemas.events.trades import Neighbour, Situation, TradeClosed, Trad
 
 MAX_PENDING = 256
 """Maximum number of undecided proposals, and of unfilled approvals, to keep. That is four per instrument."""
-_THURSDAY = 3
-"""Weekday of 1970-01-01."""
 
 
 class Entry(msgspec.Struct, kw_only=True):
@@ -123,7 +122,7 @@ class Trades(Agent[TradesState]):
         return Situation(
             regime=regime,
             hour=now % NS_PER_DAY * 24 // NS_PER_DAY,
-            weekday=(now // NS_PER_DAY + _THURSDAY) % 7,
+            weekday=weekday_of(now // NS_PER_DAY),
             models=tuple(sorted(each.model for each in vote.votes if each.action == action)) if vote else (),
             patterns=patterns_of(side, row),
             vector=vector_of(side, row, regime, self._features.tone(instrument, now), texts),

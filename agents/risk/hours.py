@@ -1,4 +1,4 @@
-"""Has entries that were refused outside trading hours proposed again once their venue is open."""
+"""Lets the strategy retry an entry that was refused outside trading hours, once its venue opens."""
 
 from __future__ import annotations
 

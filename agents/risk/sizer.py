@@ -15,17 +15,8 @@ from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.checks.entry import TRIAL, Facts, Standing
 from quorum.agents.risk.checks.run import Checks
 from quorum.agents.risk.size import Size
-from quorum.agents.rules.money import (
-    ZERO,
-    exact,
-    multiply,
-    to_tick,
-)
-from quorum.agents.rules.sizing import (
-    Denial,
-    Sizing,
-    levels_on_tick,
-)
+from quorum.agents.rules.money import ZERO, exact, multiply, to_tick
+from quorum.agents.rules.sizing import Denial, Sizing, levels_on_tick
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings
 from quorum.schemas.events.decisions import TradeProposed
@@ -45,12 +36,11 @@ class Sizer:
         trades: Trades,
         lessons: Lessons,
         own: OwnRisk | None,
-        size: Size,
     ) -> None:
         """Keep the other agents, whose state is read but never changed."""
         self.book, self._features, self._portfolio, self._breakers = book, features, portfolio, breakers
         self._orders, self._trades, self._own = orders, trades, own
-        self._size, self._lessons = size, lessons
+        self._size, self._lessons = Size(book, features, trades), lessons
         self.use(book.risk)
 
     def use(self, limits: RiskSettings) -> None:
@@ -115,7 +105,7 @@ class Sizer:
         return wanted if isinstance(wanted, Denial) else self.checks.cut(entry, sizing, wanted, self._own)
 
     def asks(self, index: int) -> str:
-        """Return the open breaker that has a person confirm the instrument's entries, or an empty string."""
+        """Return the open breaker that requires confirmation of the instrument's entries, or an empty string."""
         return self._breakers.asks(index)
 
     def backlog(self) -> Denial | None:

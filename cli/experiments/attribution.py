@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 
 if TYPE_CHECKING:
     from quorum.replay.report.attribution.tables import Attribution
@@ -38,7 +38,6 @@ def attribution(
 
     Example: quorum attribution runs/btc --by source --by side
     """
-    import msgspec
     from msgspec.structs import replace
 
     from quorum.replay.difference.changes import one_of
@@ -50,7 +49,7 @@ def attribution(
     found = attribute(finished.results())
     found = replace(found, by={key: found.by[key] for key in keys}, notes=[*finished.caveats, *found.notes])
     if as_json:
-        sys.stdout.write(json_text(msgspec.to_builtins(found)))
+        print_json(found)
     else:
         _print(found)
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 
 if TYPE_CHECKING:
     from quorum.experiments.gap.chain import Gap
@@ -37,8 +37,6 @@ def gap(
 
     Example: quorum export btc --out runs/live && quorum gap runs/live --archive archive --html gap.html
     """
-    import msgspec
-
     from quorum.cli.replay.progress import fetch_progress
     from quorum.connectors.files.code import read_code
     from quorum.connectors.store.protocol import place_of
@@ -50,7 +48,7 @@ def gap(
     with fetch_progress("replays", len(Step)) as advance:
         found = split_gap(run, place_of(archive) if archive else None, files, advance)
     if as_json:
-        sys.stdout.write(json_text(msgspec.to_builtins(found)))
+        print_json(found)
     else:
         _print(found)
     if html:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -52,14 +51,12 @@ def compare_trades(
     Measures the closed trades of both with the same formulas, matches them by instrument, side and entry time, and
     splits the difference in profit into prices, size, fees and unmatched trades.
     """
-    import msgspec
-
     from quorum.experiments.imported import compare
 
     names = {theirs: ours for theirs, _, ours in (each.partition("=") for each in instrument or ())}
     compared = compare.compare_trades(run, other, strategy, within_s, names)
     if as_json:
-        sys.stdout.write(json_text(msgspec.to_builtins(compared)))
+        print_json(compared)
     else:
         _print(compared)
 

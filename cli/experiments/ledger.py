@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -42,8 +42,6 @@ def ledger(
 
     Example: quorum ledger runs/btc; quorum ledger runs/btc --orders trend
     """
-    import msgspec
-
     from quorum.cli.replay.progress import fetch_progress
     from quorum.connectors.store.protocol import place_of
     from quorum.experiments.ledger.shares import ledger_of, step_of
@@ -62,7 +60,7 @@ def ledger(
         else:
             found = ledger_of(finished, place, workers, advance)
     if as_json:
-        sys.stdout.write(json_text(msgspec.to_builtins(found)))
+        print_json(found)
     elif isinstance(found, Step):
         _print_orders(found)
     else:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 
 
 def register(app: typer.Typer) -> None:
@@ -43,7 +42,7 @@ def luck(
     choice = read_choice(folder)
     verdict, chosen = choice.verdict(other_trials), choice.chosen
     if as_json:
-        sys.stdout.write(json_text(msgspec.to_builtins(verdict) | {"run": chosen.name}))
+        print_json(msgspec.to_builtins(verdict) | {"run": chosen.name})
         return
     console = Console(highlight=False)
     console.print(verdict.sentence, style="bold", soft_wrap=True)

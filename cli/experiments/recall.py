@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.output import print_json
 from quorum.cli.replay.record import asking_progress, exit_if_unanswered, print_estimate, stopped_by_interrupt
 from quorum.cli.span import parse_span, parse_time
 from quorum.schemas.errors import BookError
@@ -72,7 +73,7 @@ def memory_test(
         print_estimate(read, costs)
     if estimate:
         if as_json:
-            _print_json(costs)
+            print_json(costs)
         return
     stopping = threading.Event()
     with stopped_by_interrupt(stopping.set), asking_progress() as on_asked:
@@ -81,7 +82,7 @@ def memory_test(
     exit_if_unanswered(asked)
     conclusions = [conclude(measure(plan, asking.votes_of(read, plan, asked.recorded))) for plan in plans]
     if as_json:
-        _print_json(conclusions)
+        print_json(conclusions)
     else:
         _print(conclusions, design.horizon_min)
 
@@ -98,12 +99,6 @@ def _cutoffs(book: Book, options: list[str]) -> dict[str, int]:
             raise BookError(f"--cutoff {option}: write MODEL=DATE, at most once for each of {', '.join(models)}")
         cutoffs[model] = parse_time(date) or 0
     return cutoffs
-
-
-def _print_json(value: object) -> None:
-    import msgspec
-
-    sys.stdout.write(msgspec.json.encode(value).decode() + "\n")
 
 
 def _print(conclusions: list[Conclusion], horizon_min: int) -> None:

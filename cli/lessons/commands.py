@@ -69,7 +69,7 @@ def show(
     from quorum.cli.lessons import printing, sources
 
     history = sources.of_run(Path(book)) if sources.is_path(book) else sources.of_live(book)
-    (printing.print_json if as_json else printing.print_history)(history)
+    (printing.print_history_json if as_json else printing.print_history)(history)
 
 
 @commands.command("approve")

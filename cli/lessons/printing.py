@@ -6,7 +6,6 @@ import json
 import sys
 from collections.abc import Sequence
 
-import msgspec
 from rich import box
 from rich.table import Column, Table
 
@@ -14,7 +13,7 @@ from quorum.agents.lessons.search import search
 from quorum.agents.lessons.status import LessonEvent, lessons_in
 from quorum.cli.console import Console
 from quorum.cli.lessons.sources import History
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 from quorum.replay.formats import day
 from quorum.replay.report.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
 from quorum.replay.timeline.describe import describe
@@ -22,10 +21,10 @@ from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.lessons import name_of
 
 
-def print_json(history: History) -> None:
+def print_history_json(history: History) -> None:
     """Print win rates and lessons as one object."""
     document = {"win_rates": win_rates(history.book, history.cases), "lessons": history.lessons}
-    sys.stdout.write(json_text(msgspec.to_builtins(document)))
+    print_json(document)
 
 
 def print_history(history: History) -> None:

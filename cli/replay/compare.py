@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 
 if TYPE_CHECKING:
     from quorum.replay.difference.align import Difference
@@ -33,15 +33,13 @@ def compare(
 
     Example: quorum compare runs/btc runs/pair
     """
-    import msgspec
-
     from quorum.replay.collector import gc_paused
     from quorum.replay.difference.comparison import compare_runs
 
     with gc_paused():
         compared = compare_runs(a, b).page()
     if as_json:
-        sys.stdout.write(json_text(msgspec.to_builtins(compared)))
+        print_json(compared)
     else:
         sys.stdout.write(f"A: {a}\nB: {b}\n")
         print_comparison(compared)

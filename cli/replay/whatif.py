@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.book.overrides import parse_value
-from quorum.cli.output import json_text
+from quorum.cli.output import print_json
 from quorum.cli.replay.compare import print_comparison
 from quorum.cli.replay.replay import INTERRUPTED, run_with_progress
 from quorum.schemas.errors import BookError
@@ -64,7 +64,7 @@ def whatif(
             raise typer.Exit(INTERRUPTED)
         compared, answers = compare_runs(run, inputs.out).page(), answers_of(Finished.read(inputs.out))
     if as_json:
-        sys.stdout.write(json_text(msgspec.to_builtins({"answers": answers, "comparison": compared})))
+        print_json({"answers": answers, "comparison": compared})
         return
     sys.stdout.write(f"A: {run}\nB: {out or 'the what-if; --out FOLDER keeps it'}\n")
     print_comparison(compared)

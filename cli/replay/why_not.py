@@ -50,7 +50,7 @@ def _replayed(path: Path, archive: str | None, at: int | None) -> Timeline:
     from quorum.replay.settings import Settings
 
     book = load_book(path)
-    if any(model.is_outside for model in book.models.values()):
+    if book.asks_outside:
         raise BookError(f"{path}: `why not` calls no models; run `quorum replay`, then name the folder of that run")
     with TemporaryDirectory(prefix="quorum-why-not-") as scratch:
         out = Path(scratch) / "run"

@@ -1,6 +1,6 @@
 """Runs one replay of the chain, from the session's first moment to its last.
 
-`replay.engine` cannot: it has one version of the settings, its own clock, and one order for events of the same time.
+`replay.engine` cannot do this: it has fixed settings, its own clock, and a fixed order for simultaneous events.
 For a plain backtest, the two are tested to make the same profit.
 """
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.experiments.gap.market import Compared, Market, joined, on_time, ranked
+from quorum.agents.frame import Frame
+from quorum.experiments.gap.market import Compared, Market, on_time, ranked
 from quorum.experiments.gap.session import Session, Timed, live_rank
 from quorum.experiments.gap.steps import Step
 from quorum.replay.archive.files import Place
@@ -37,7 +38,7 @@ class Inputs:
         if archive is not None:
             book = replace(session.book, instruments=tuple(session.instruments.values()))
             source = open_archive(archive, book, session.start, session.end + 1)
-            self._reference = joined(map(ranked, source.frames()), source.instruments)
+            self._reference = ranked(Frame.joined(source.frames(), source.instruments))
             if not len(self._reference.frame):
                 raise ArchiveError(f"{archive}: has no market data for the session's period; run `quorum backfill`")
             self._on_time, self.compared = on_time(session.market.frame, self._reference.frame)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -52,18 +51,6 @@ class Compared(msgspec.Struct, frozen=True):
 def ranked(frame: Frame) -> Market:
     """Return rows with the rank that they have in a backtest."""
     return Market(frame, np.full(len(frame), RANKS["ticks"]))
-
-
-def joined(parts: Iterable[Market], instruments: tuple[str, ...]) -> Market:
-    """Return consecutive parts as one."""
-    frames, ranks = zip(ranked(Frame.of_events([], instruments)), *parts, strict=True)
-    kind, instrument, number, occurred_at, observed_at, values = (
-        np.concatenate(column) for column in zip(*(frame.columns for frame in frames), strict=True)
-    )
-    has_ids = any(frame.ids for frame in frames)
-    ids = tuple(each for frame in frames for each in frame.ids or [""] * len(frame)) if has_ids else ()
-    whole = Frame(instruments, kind, instrument, number, occurred_at, observed_at, values, ids)
-    return Market(whole, np.concatenate(ranks))
 
 
 def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:

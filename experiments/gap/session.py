@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from quorum.agents.frame import Frame
-from quorum.experiments.gap.market import FRAME_ROWS, Market, joined
+from quorum.experiments.gap.market import FRAME_ROWS, Market
 from quorum.replay.audit.live import read_journal
 from quorum.replay.engine import CLOCK_RANK
 from quorum.replay.log import JOURNAL, matches_sums
@@ -48,7 +48,8 @@ class Session:
         self.entries: list[Event] = []
         """The journal without its market data."""
         self.start = self.end = 0
-        self.market = joined(self._split(read_journal(journal)), tuple(self.instruments))
+        frames, ranks = zip(*self._split(read_journal(journal)), strict=True)
+        self.market = Market(Frame.joined(frames, tuple(self.instruments)), np.concatenate(ranks))
         if not len(self.market.frame):
             raise ArchiveError(f"{folder}: {NOT_LIVE}")
         self.orders = self.derived(OrderRequested)

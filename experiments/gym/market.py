@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import chain, pairwise
 
 import numpy as np
@@ -28,7 +28,7 @@ class Market:
         if len(book.instruments) != 1:
             raise BookError(f"book {book.name}: a policy trades one instrument; remove the others from `instruments`")
         source, bar_s = open_archive(sources.archive, book, sources.start_ns, sources.end_ns), book.features.bar_s
-        self._frame = frame = _joined(list(source.frames()) or [Frame.of_events([], ())])
+        self._frame = frame = Frame.joined(source.frames(), source.instruments)
         self._inputs = list(archived_inputs(source))
         bars = b.from_events(frame.columns, 0, len(frame), np.zeros((1, b.FORMING_WIDTH)), bar_s)
         self._candles = bars[:, : b.VOLUME + 1].copy()
@@ -66,12 +66,3 @@ class Market:
     def _span(self, first: int, last: int) -> tuple[int, int]:
         lo = self._rows.item(self._counts.item(first) - CANDLES) if first else 0
         return lo, self._rows.item(self._counts.item(last)) if last < self.steps else len(self._frame)
-
-
-def _joined(frames: Sequence[Frame]) -> Frame:
-    columns = zip(*(frame.columns for frame in frames), strict=True)
-    kind, instrument, number, occurred_at, observed_at, values = (np.concatenate(parts) for parts in columns)
-    ids = tuple(chain.from_iterable(frame.ids or ("",) * len(frame) for frame in frames))
-    return Frame(
-        frames[0].instruments, kind, instrument, number, occurred_at, observed_at, values, ids if any(ids) else ()
-    )

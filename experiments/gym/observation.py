@@ -1,4 +1,4 @@
-"""What a policy sees. Everything but the candles is read from the desk, which has not met the future."""
+"""What a policy sees. Everything but the candles is read from the desk, which has seen no later data."""
 
 from __future__ import annotations
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
-from functools import cache
+from functools import cache, partial
 from itertools import zip_longest
 
 import msgspec
-from loky import ProcessPoolExecutor
 
 from quorum.agents.rules.money import CENT, exact, quantize, subtract
 from quorum.experiments.ledger.coalitions import Coalitions, Played
@@ -18,6 +16,7 @@ from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.whatif import same_inputs
 from quorum.replay.formats import moment
 from quorum.replay.log import JOURNAL
+from quorum.replay.pool import DIED, run_in_order
 from quorum.replay.report.compare import Finished
 from quorum.replay.rundir import LEDGER, RunDir
 from quorum.replay.sweep import Sources
@@ -99,12 +98,11 @@ def _play_all(book: Book, sources: Sources, order: Sequence[Silent], workers: in
         coalitions = Coalitions(book, sources)
         yield from (_play(coalitions, silent) for silent in order)
         return
-    pool = ProcessPoolExecutor(workers, initializer=signal.signal, initargs=(signal.SIGINT, signal.SIG_IGN))
-    try:
-        for future in [pool.submit(_play_in_worker, encode(book), sources, silent) for silent in order]:
-            yield future.result()
-    finally:
-        pool.shutdown(kill_workers=True)
+    with closing(run_in_order(partial(_play_in_worker, encode(book), sources), order, workers)) as plays:
+        for played in plays:
+            if played is None:
+                raise QuorumError(f"a replay failed: {DIED}; use fewer workers")
+            yield played
 
 
 def _play(coalitions: Coalitions, silent: Silent) -> Played:

@@ -43,7 +43,7 @@ class Chosen(msgspec.Struct, frozen=True, kw_only=True):
     trades: int | None
     periods_per_year: Annotated[int, msgspec.Meta(ge=1, le=365)]
     trials: tuple[Trial | None, ...]
-    """Those of all rows."""
+    """The trial of each row; null if it never traded."""
     trials_then: Annotated[int, msgspec.Meta(le=MAX_TRIALS)] = 0
     """The count when the folder was written. It still holds on a machine with another log."""
     caveats: tuple[str, ...] = ()
@@ -111,7 +111,7 @@ def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
 def hindsight_caveats(book: Book) -> list[str]:
     """Return a warning if the book's models may know what happened."""
     warning = "A model may remember this period from its training, which looks like skill; see `quorum memory-test`."
-    return [warning] if any(model.is_outside for model in book.models.values()) else []
+    return [warning] if book.asks_outside else []
 
 
 def read_choice(folder: Path) -> Choice:

@@ -221,7 +221,7 @@ def counts_answers(book: Book) -> bool:
 
 
 def _can_apply(book: Book) -> bool:
-    """Return whether a vote depends on its question only: not on outcomes, and not on a screen."""
+    """Return whether votes can be applied in bulk: no breaker counts them, and no outcome or screen affects them."""
     if counts_answers(book):
         return False
     return bool(book.analysts.models) and not book.analysts.screen and not book.consensus.learns

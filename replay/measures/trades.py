@@ -94,6 +94,11 @@ def iso(ns: int) -> str:
     return f"{np.datetime_as_string(np.datetime64(ns, 'ns'), unit=unit)}Z"
 
 
+def parse_iso(text: str) -> int:
+    """Return the time, in ns, that `iso` has formatted."""
+    return int(np.datetime64(text.removesuffix("Z"), "ns").astype(np.int64))
+
+
 def read_bookings(run: RunDir, book: Book, prices: Prices) -> Iterator[Fill | Adjustment]:
     """Yield every fill, payment of funding and adjustment, in order.
 

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
-import numpy as np
 
 from quorum.agents.rules.changes import differences
 from quorum.agents.rules.money import CONTEXT
 from quorum.replay.cassette.gateway import Coverage
 from quorum.replay.explain.evidence import shorten
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
+from quorum.replay.measures.trades import parse_iso
 from quorum.replay.report.results import Ended, Results, Summary, read_results
 from quorum.replay.rundir import BOOK, SUMMARY, RunDir
 from quorum.schemas.book.book import Book
@@ -51,9 +51,8 @@ class Finished(NamedTuple):
 
     def results(self) -> Results:
         """Read and measure the run's log. Raises ArchiveError if it is damaged."""
-        started_at = np.datetime64(self.summary.start.removesuffix("Z"), "ns").astype(np.int64)
         with localcontext(CONTEXT):
-            return read_results(RunDir(self.folder), {"started_at": int(started_at)})
+            return read_results(RunDir(self.folder), {"started_at": parse_iso(self.summary.start)})
 
     def coverage(self) -> dict[str, Coverage]:
         """Return how each model's questions were answered. Raises ArchiveError if the summary is damaged."""

@@ -29,7 +29,7 @@ from quorum.replay.measures.derivatives import Derivatives
 from quorum.replay.measures.marks import Marks, Priced, curve_of, marks_of, marks_until
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.replay.measures.standstill import Stop, TradingWatch
-from quorum.replay.measures.trades import Adjustment, Fill, Ledger, iso, read_bookings
+from quorum.replay.measures.trades import Adjustment, Fill, Ledger, iso, parse_iso, read_bookings
 from quorum.replay.rundir import Prices, RunDir
 from quorum.replay.trials import Trial, trial_of
 from quorum.schemas.base import NS_PER_DAY
@@ -187,9 +187,8 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
 
 def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
     """Return a run's entry in the log of trials."""
-    start, end = (int(np.datetime64(at.removesuffix("Z"), "ns").astype(int)) for at in (summary.start, summary.end))
     fills = summary.fills if isinstance(summary, Unlogged) else int(summary.metrics.get("fills") or 0)
-    return trial_of(book, start, end, fills, summary.end_equity)
+    return trial_of(book, parse_iso(summary.start), parse_iso(summary.end), fills, summary.end_equity)
 
 
 def days(start: int, end: int) -> float:

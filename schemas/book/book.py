@@ -77,7 +77,7 @@ class FeatureSettings(Section, frozen=True, kw_only=True):
     volatility_decay: Share = 0.94
     """Decay factor of the exponentially weighted variance."""
     regime_bars: Count | None = None
-    """Period of the usual volatility, which a turbulent market exceeds. 1,000 in a book's file; null: none does."""
+    """Bars over which the usual volatility is averaged; 1,000 in a book's file. With null, nothing is turbulent."""
 
 
 class OutcomeSettings(Section, frozen=True, kw_only=True):
@@ -356,6 +356,11 @@ class Book(Section, frozen=True, kw_only=True):
         """Names of the models to ask, the screen first."""
         first = (self.analysts.screen,) if self.analysts.screen else ()
         return tuple(dict.fromkeys((*first, *self.analysts.models)))
+
+    @property
+    def asks_outside(self) -> bool:
+        """Whether the book asks a hosted, local or Python model."""
+        return any(self.models[name].is_outside for name in self.asked)
 
     @property
     def listings(self) -> tuple[tuple[int, ...], ...]:

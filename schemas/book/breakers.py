@@ -82,7 +82,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     rate_window: Window = 20
     """Number of the latest orders, verdicts or votes that the three rates are taken over."""
     actions: dict[str, BreakerAction] = {}
-    """By breaker, where it differs from the table. So is `resets`."""
+    """Overrides of the table's actions, by breaker. `resets` works the same way."""
     resets: dict[str, Reset] = {}
     check_fills: bool = False
     """Whether losses are also checked after each fill and payment. A book's file has it on by default."""

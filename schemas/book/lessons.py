@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Annotated, get_args
 
+from quorum.schemas.book.risk import WEEKDAYS
 from quorum.schemas.book.settings import Hours, Section, Share, within
 from quorum.schemas.events.trades import Direction, Pattern
 from quorum.schemas.fields import Regime
 
 Conditions = tuple[str, ...]
 """Facts about an entry, each as `kind=value`."""
-WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 HOUR_BLOCKS = ("00-04", "04-08", "08-12", "12-16", "16-20", "20-24")
 """Few books trade often enough to judge a single hour."""
 

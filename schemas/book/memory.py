@@ -1,4 +1,4 @@
-"""The sections of a book that make it learn from its closed trades."""
+"""The `rag` section of a book: its memory of similar trades."""
 
 from __future__ import annotations
 

@@ -130,11 +130,7 @@ class Accounts:
         """Build the outside models of the books, with calls disabled. Raises BookError if one cannot be built."""
         self._kafka, self._clock = kafka, clock
         self._writer = secrets.token_hex(8)
-        self._books = {
-            book.name: Account(book, alert, clock)
-            for book in books
-            if any(book.models[name].is_outside for name in book.asked)
-        }
+        self._books = {book.name: Account(book, alert, clock) for book in books if book.asks_outside}
         self.voters: dict[tuple[str, str], Voter] = {
             (name, model): voter
             for name, account in self._books.items()

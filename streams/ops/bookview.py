@@ -82,7 +82,7 @@ class BookView(msgspec.Struct, kw_only=True):
     breakers: dict[str, int] = {}
     """Open breakers as `rule` or `rule INSTRUMENT`, each with its reset time in ns; 0 if an operator must reset it."""
     breaker_actions: dict[str, BreakerAction] = {}
-    """What each of them does."""
+    """Action of each open breaker."""
     orders: dict[str, OrderRequested] = {}
     """Working orders by id."""
     confirmations: dict[str, ConfirmationRequested] = {}

@@ -26,6 +26,15 @@ def test_a_run_and_its_file_give_the_same_answer(tmp_path: Path, monkeypatch: py
     assert "covers 2024-01-01" in refusal("why", "not", tmp_path, "--at", "2025-01-01")
 
 
+def test_only_an_outside_model_that_is_asked_prevents_the_backtest(tmp_path: Path) -> None:
+    book, archive = tmp_path / "book.yaml", SESSION / "archive"
+    hosted = "  claude: {kind: anthropic, model: claude-haiku-4-5}"
+    book.write_text(BOOK.read_text().replace("\nmodels:\n", f"\nmodels:\n{hosted}\n"))
+    assert "This is a backtest" in quorum("why", "not", book, "--archive", archive).out
+    book.write_text(book.read_text().replace("[vader,", "[claude,"))
+    assert "calls no models" in refusal("why", "not", book, "--archive", archive)
+
+
 @pytest.mark.parametrize(("book", "words"), [("gone.yaml", "no such file"), ("runs/gone", "not the folder of a run")])
 def test_a_missing_path_is_not_taken_for_a_live_book(book: str, words: str) -> None:
     assert words in refusal("why", "not", book)

@@ -106,7 +106,7 @@ def _elsewhere(entry: Entry) -> str | None:
 
 
 def losing_pattern(entry: Entry) -> Reading | None:
-    """Fail if a lesson is against the strategy's opening of a position. Lessons know nothing of additions."""
+    """Fail if a lesson in force matches the entry. Adds and manual trades are not judged."""
     terms, facts = entry.terms, entry.facts
     if terms.request or entry.held or entry.standing is TRIAL:
         return None

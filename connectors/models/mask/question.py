@@ -24,7 +24,7 @@ LOWEST, HIGHEST = BASE / 2, BASE * 2
 MASKED_AT = 29_220 * NS_PER_DAY
 """The time of every masked question: 2050-01-01, of which no model remembers anything."""
 MAX_BARS = 1000
-"""A larger count of bars is a clock."""
+"""Cap on the count of bars, which would otherwise give the date away."""
 NOTE = "Prices are scaled so that the last price is 100; answer on that scale. ASSET in a text is the instrument."
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shlex
 from decimal import Decimal
@@ -19,7 +20,7 @@ from quorum.experiments.ledger.shares import ledger_of
 from quorum.replay.report.compare import Finished
 from quorum.replay.report.ledger import RULE, VoterLedger
 from quorum.replay.report.page import without_section
-from quorum.schemas.errors import BookError, DivergedError
+from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.experiments.ledger.planted import FLIPS, MOVES, planted_run
 
@@ -121,6 +122,12 @@ def test_dollars_are_not_deducted_from_another_currency(tmp_path: Path) -> None:
 
 def test_workers_and_python_give_the_same_ledger(run: Finished, ledger: VoterLedger) -> None:
     assert api.Run(run.folder).ledger(workers=2)["net"].to_pylist() == [float(line.net or 0) for line in ledger.lines]
+
+
+def test_a_worker_that_dies_is_reported(run: Finished, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.experiments.ledger.replays._play_in_worker", lambda *_: os._exit(1))
+    with pytest.raises(QuorumError, match="ran out of memory; use fewer workers"):
+        ledger_of(run, workers=2)
 
 
 def test_a_log_of_decisions_needs_its_recording(run: Finished, ledger: VoterLedger, tmp_path: Path) -> None:

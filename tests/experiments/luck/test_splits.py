@@ -5,7 +5,7 @@ from collections.abc import Callable
 import numpy as np
 import pytest
 
-from quorum.experiments.splits import combinatorial_paths, combinatorial_splits, purged_kfold, walk_forward
+from quorum.experiments.splits import combinatorial_paths, combinatorial_splits, walk_forward
 from quorum.schemas.errors import QuorumError
 
 
@@ -31,10 +31,10 @@ def test_a_walk_forward_trains_only_on_the_past() -> None:
     [
         lambda: walk_forward(5, 5, 1),
         lambda: walk_forward(5, 1, 0),
-        lambda: purged_kfold(5, 1),
-        lambda: purged_kfold(5, 6),
-        lambda: purged_kfold(6, 2, embargo=3),
-        lambda: purged_kfold(6, 2, purge=-1),
+        lambda: combinatorial_splits(5, 1, 1),
+        lambda: combinatorial_splits(5, 6, 1),
+        lambda: combinatorial_splits(6, 2, 1, embargo=3),
+        lambda: combinatorial_splits(6, 2, 1, purge=-1),
         lambda: combinatorial_splits(100, 40, 20),
     ],
 )

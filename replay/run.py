@@ -76,9 +76,10 @@ class Run:
         return open_archive(self.settings.archive, self.book, self.settings.start_ns, self.settings.end_ns)
 
     def cautions(self) -> list[str]:
-        """Return the reasons known in advance why this run will not trade."""
+        """Return the reasons known in advance why this run will not trade, or will be measured badly."""
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
-        return list(cautions(self.book, self._source, has_record=recorded))
+        reasons = cautions(self.book, self._source, has_record=recorded)
+        return [*(f"this book will not trade: {each}" for each in reasons), *caveats.of_marks(self.book)]
 
     def stop(self) -> None:
         """End the run before the next event. The results so far are kept and marked as partial."""
@@ -124,7 +125,7 @@ class Run:
             self._source = self._opened()
 
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
-        began = time.perf_counter()
+        began = self._clock_s()
         settings, source, predictor = self.settings, self._source, predictor_of(self.book)
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
@@ -169,8 +170,14 @@ class Run:
 
     def _timing(self, engine: Engine, began: float) -> dict[str, object]:
         """Return how long the replay took since `began`, apart from compiling rules."""
-        compiled_s = self._compiling.duration if self._compiling.done else 0.0
-        return timing(engine.seq, time.perf_counter() - began - compiled_s, compiled_s)
+        return timing(engine.seq, self._clock_s() - began, self._compiled_s())
+
+    def _clock_s(self) -> float:
+        """Return the time on a clock that stands still while rules compile."""
+        return time.perf_counter() - self._compiled_s()
+
+    def _compiled_s(self) -> float:
+        return float(self._compiling.duration) if self._compiling.done else 0.0
 
     def _frames(self) -> Iterator[Frame]:
         """Yield the archive's frames. Raises ArchiveError if it has only bars, and none that add up to the book's."""

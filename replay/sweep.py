@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
 from copy import deepcopy
 from itertools import accumulate, product
@@ -56,6 +56,8 @@ from quorum.strategies.model.predictor import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 MAX_SETTINGS = 100_000
+MEASURING = ("mark_every_min", "periods_per_year")
+"""Settings that give the same trades other metrics."""
 Scalar = int | float | str | bool
 Setting = dict[str, Scalar]
 """Changed values, by their path in the book, such as `risk.order_pct`."""
@@ -115,8 +117,19 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         return self.fills > 0 and self.stopped is None
 
 
+def check_comparable(varied: Iterable[str]) -> None:
+    """Raise BookError if runs that differ in these paths cannot be ranked."""
+    for path in varied:
+        if path in MEASURING:
+            raise BookError(f"{path} cannot be varied, because it changes how runs are measured; set it in the book")
+
+
 def settings_of(varied: Mapping[str, Sequence[Scalar]]) -> list[Setting]:
-    """Return all combinations of values; the last path varies fastest. Raises BookError if there are too many."""
+    """Return all combinations of values; the last path varies fastest.
+
+    Raises BookError if there are too many, or if their runs could not be compared.
+    """
+    check_comparable(varied)
     count = int(np.prod([len(values) for values in varied.values()], dtype=np.int64))
     if count > MAX_SETTINGS:
         raise BookError(f"{count:,} combinations exceed the limit of {MAX_SETTINGS:,}; use fewer values")

@@ -74,7 +74,7 @@ def replay(
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
     running = Replay(built, Settings(**msgspec.structs.asdict(sources), out=folder, log=log, report=report))
-    _warn(f"this book will not trade: {each}" for each in running.cautions())
+    _warn(running.cautions())
     if run_with_progress(running).interrupted:
         raise KeyboardInterrupt(f"the partial run is in {folder}")
     run = Run(folder)

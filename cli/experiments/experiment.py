@@ -16,6 +16,7 @@ from quorum.cli.replay.sweep import INTERRUPTED, SHOWN
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
+    from quorum.experiments.matrix.experiment import Preview
     from quorum.experiments.matrix.folds import Folds
     from quorum.experiments.matrix.plan import Plan
     from quorum.experiments.matrix.runner import Advance
@@ -39,7 +40,7 @@ def run(
     out: Annotated[Path | None, typer.Option(help="The experiment's folder. Default: runs/MATRIX-experiment.")] = None,
     workers: Annotated[int | None, typer.Option(min=1, help="Number of processes. Default: one per core.")] = None,
     ray: Annotated[str | None, typer.Option(metavar="auto|ADDRESS", help="Use a running Ray cluster instead.")] = None,
-    estimate: Annotated[bool, typer.Option("--estimate", help="Print the size and the cost; run nothing.")] = False,
+    estimate: Annotated[bool, typer.Option("--estimate", help="Check the matrix; print size and cost.")] = False,
 ) -> None:
     """Replay every combination of books, models, parameters, periods, seeds and samples.
 
@@ -51,7 +52,7 @@ def run(
     Example: quorum experiment run examples/matrix.yaml
     """
     from quorum.cli.experiments.matrixfile import load_plan
-    from quorum.experiments.matrix.experiment import asking_books, count_rows
+    from quorum.experiments.matrix.experiment import count_rows, preview_of
     from quorum.experiments.matrix.folds import folds_of
 
     if ray and workers:
@@ -62,11 +63,13 @@ def run(
     if (rows := count_rows(plan, folds)) > MAX_ROWS:
         raise BookError(f"{matrix}: {rows:,} rows exceed the limit of {MAX_ROWS:,}; use fewer values, or a search")
     if estimate:
-        sys.stdout.write(f"up to {rows:,} rows; {_price(plan, folds, cassette)}\n")
+        _estimate(plan, folds, cassette)
         return
-    asked = (book.models[name] for _, book in asking_books(plan) for name in book.asked)
-    if plan.matrix.budget_usd is None and any(model.is_hosted for model in asked):
-        raise BookError(f"{matrix}: {_price(plan, folds, cassette)}; set budget_usd to the most that you will spend")
+    if plan.matrix.budget_usd is None:
+        preview = preview_of(plan)
+        if any(book.models[name].is_hosted for book in preview.asking.values() for name in book.asked):
+            price = _price(plan, preview, folds, cassette)
+            raise BookError(f"{matrix}: {price}; set budget_usd to the most that you will spend")
     try:
         with closing(_pool(ray, workers)) as pool:
             summary = _run(plan, folds, pool, folder, cassette)
@@ -113,18 +116,33 @@ def _pool(ray: str | None, workers: int | None) -> Pool:
     return LocalPool(workers or cpu_count())
 
 
-def _price(plan: Plan, folds: Folds, cassette: Path) -> str:
-    from quorum.experiments.matrix.experiment import asking_books, estimate_costs
+def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
+    from quorum.experiments.matrix.experiment import check_periods, count_rows, preview_of
 
-    found = estimate_costs(plan, folds, cassette)
+    preview = preview_of(plan)
+    check_periods(plan, preview)
+    sys.stdout.write(f"up to {count_rows(plan, folds):,} rows; {_price(plan, preview, folds, cassette)}\n")
+    if invalid := preview.invalid.total():
+        sys.stderr.write(
+            f"quorum: {invalid:,} of {invalid + len(preview.books):,} candidates would fail and are not priced;"
+            f" the first: {next(iter(preview.invalid))}\n"
+        )
+        raise typer.Exit(INCOMPLETE)
+
+
+def _price(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
+    from quorum.experiments.matrix.experiment import estimate_costs
+
+    found = estimate_costs(plan, preview, folds, cassette)
     if not found:
-        return "no listed candidate asks a paid model"
+        return "no candidate asks a paid model"
     likely, worst = sum(each.likely_usd for each in found), sum(each.worst_retried_usd for each in found)
     questions = sum(each.questions for each in found)
     text = f"{questions:,} unanswered questions will likely cost ${likely:,.2f}, at worst ${worst:,.2f}"
-    books = (book for _, book in asking_books(plan))
-    if plan.matrix.search or any(book.analysts.screen or book.questions_depend_on_trades for book in books):
-        text += ", not counting those that depend on a search, a screen or earlier trades"
+    if any(book.analysts.screen or book.questions_depend_on_trades for book in preview.asking.values()):
+        text += ", not counting those that depend on a screen or earlier trades"
+    if plan.matrix.search:
+        text += " (for trials drawn at random; the search may prefer costlier ones)"
     return text
 
 

@@ -18,13 +18,13 @@ def register(app: typer.Typer) -> None:
 def luck(
     folder: Annotated[Path, typer.Argument(help="Folder of a run, a sweep or an experiment.")],
     other_trials: Annotated[
-        int, typer.Option(help="Backtests on this data that your log lacks: in other tools, or by other people.")
+        int, typer.Option(help="Tries on this data that your log lacks: Gymnasium episodes, other tools, other people.")
     ] = 0,
     as_json: Annotated[bool, typer.Option("--json", help="Print the verdict and its figures as JSON.")] = False,
 ) -> None:
     """Say whether a result is luck or skill.
 
-    The more backtests you make on the same data, the better the best one looks. Quorum logs them all, and judges a
+    The more backtests you make on the same data, the better the best one looks. Quorum logs its own, and judges a
     run, or the first row of a sweep or an experiment, against what so many tries would find by chance. What holding
     the market would have earned does not count as skill. The log is QUORUM_TRIAL_LOG, by default
     ~/.local/state/quorum/trials.sqlite.

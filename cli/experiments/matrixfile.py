@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from itertools import pairwise
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import get_args
 
@@ -16,7 +16,7 @@ from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.connectors.store.protocol import place_of
 from quorum.experiments.matrix.plan import BookFile, Plan, Window
 from quorum.experiments.matrix.spec import Matrix, RankBy
-from quorum.replay.sweep import settings_of
+from quorum.replay.sweep import MEASURING, check_comparable, settings_of
 from quorum.schemas.errors import BookError
 
 
@@ -30,11 +30,12 @@ def load_plan(path: Path) -> Plan:
             for name, values in matrix.parameters.items()
         }
         settings = settings_of(varied)
+        check_comparable(chain(matrix.search.parameters if matrix.search else (), *matrix.models.values()))
     except (UnfitFileError, msgspec.ValidationError, BookError) as error:
         reason = str(error).replace(" - at `$.", ", at `").replace("--vary", "parameter")
         hint = f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/experiments.md"
         raise BookError(f"{path}: {reason}; {hint}") from None
-    books, calendars = {}, set()
+    books, built = {}, []
     for name in matrix.books:
         file = path.parent / name
         data = read_settings(file)
@@ -43,12 +44,11 @@ def load_plan(path: Path) -> Plan:
         if isinstance(archive, Path):  # workers may run in another folder
             archive = (path.parent / archive).resolve()
         books[name] = BookFile(data, partial(build_book, path=file), archive)
-        calendars.add(book.periods_per_year)
-    if len(calendars) > 1:
-        raise BookError(
-            f"{path}: its books differ in periods_per_year, so their days cannot be compared; use one value"
-        )
-    return Plan(path.stem, matrix, books, settings, periods, calendars.pop())
+        built.append(book)
+    for setting in MEASURING:
+        if len({getattr(book, setting) for book in built}) > 1:
+            raise BookError(f"{path}: its books differ in {setting}, so they are measured differently; use one value")
+    return Plan(path.stem, matrix, books, settings, periods, built[0].periods_per_year)
 
 
 def _periods(matrix: Matrix) -> tuple[Window, ...]:

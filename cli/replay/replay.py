@@ -160,7 +160,7 @@ def _run_and_print(book: Book, settings: Settings, as_json: bool) -> bool:
 
     run = Run(book, settings)
     for each in run.cautions():
-        sys.stderr.write(f"quorum: warning: this book will not trade: {each}\n")
+        sys.stderr.write(f"quorum: warning: {each}\n")
     summary = run_with_progress(run)
     _print(summary, settings.out, settings.report, as_json)
     for each in run.unanswered:

@@ -7,7 +7,7 @@ are linear in the profit, so each day has its own, and a bootstrap of the days g
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
 from fractions import Fraction
 from itertools import combinations
@@ -22,6 +22,8 @@ from quorum.experiments.bootstrap import sum_interval
 from quorum.experiments.ledger.coalitions import Played
 from quorum.experiments.ledger.orders import changed_orders
 from quorum.experiments.ledger.replays import NOBODY, Silent, replay_coalitions
+from quorum.experiments.luck.choice import hindsight_caveats
+from quorum.experiments.luck.verdict import MIN_TRADES
 from quorum.replay.archive.files import Place
 from quorum.replay.cents import in_cents
 from quorum.replay.difference.changes import one_of
@@ -50,19 +52,31 @@ def ledger_of(
         )
     played = replay_coalitions(run, _subsets(voters), archive, workers, advance)
     lines = _Lines(book, played)
+    models = lines.of_models()
     return VoterLedger(
         log_sha256=run.summary.log_sha256,
         currency=book.currency,
         days=len(played[NOBODY].profit_until),
         screen=book.analysts.screen,
         unanswered=dict(Counter(model for model, _ in played[NOBODY].unanswered.elements())),
-        lines=[*lines.of_models(), lines.of_rule()],
+        lines=[*models, lines.of_rule()],
         total=lines.of_book(),
         coalitions=[
             Coalition(tuple(name for name in voters if name not in silent), each.profit, each.stopped_early)
             for silent, each in played.items()
         ],
+        caveats=(*_few_trades(run, models), *hindsight_caveats(book)),
     )
+
+
+def _few_trades(run: Finished, lines: Sequence[Line]) -> Iterator[str]:
+    """Yield a warning if the run, or else a voter's share, rests on few trades. A trade takes at least two orders."""
+    if (trades := int(run.summary.metrics.get("trades") or 0)) < MIN_TRADES:
+        yield f"The run closed only {trades} of the {MIN_TRADES} trades that it takes to tell any share from luck."
+        return
+    for line in lines:
+        if line.share and all(step.added + step.removed < 2 * MIN_TRADES for step in line.steps):
+            yield f"{line.name} added or removed fewer than {MIN_TRADES} trades, so its share may be luck."
 
 
 def step_of(run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance) -> Step:

@@ -1,4 +1,4 @@
-"""Decides what a careful person would conclude from a backtest, and says it in one sentence.
+"""Decides what a careful person would conclude from a backtest, and says it in plain words.
 
 Every test runs on the edge: the daily returns less what a constant share of the market would have earned. docs/luck.md
 explains the rules, and `python -m benchmarks.luck` measures how often they are right.
@@ -24,6 +24,10 @@ MIN_TRADES = 30
 """Minimum number of round trips, and of days with a gain or loss. Fewer say nothing about the rare large loss."""
 IMPLAUSIBLE_SHARPE = 8
 """An annual Sharpe ratio above this is more often a mistake than an edge."""
+ASSUMPTION = (
+    "This assumes no selection outside the counted trials, such as training in Gymnasium; declare more with"
+    " `quorum luck --other-trials N`."
+)
 
 Finding = Literal["skill", "luck", "market", "loss", "unknown"]
 
@@ -86,6 +90,8 @@ def judge(
     edges = returns if benchmark is None else edges_of(returns, benchmark)
     figures = _figures(own, edges[:, chosen], edges[:, distinct], trials - len(distinct), periods_per_year)
     finding, sentence = _conclude(own, figures, subject, trials)
+    if finding == "skill":
+        sentence += f" {ASSUMPTION}"
     return Verdict(finding=finding, sentence=sentence, days=days, trials=trials, figures=figures)
 
 

@@ -7,7 +7,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,8 +20,10 @@ from quorum.experiments.matrix.plan import Candidate, Plan, Window, drawn
 from quorum.experiments.matrix.runner import Runner
 from quorum.experiments.matrix.scoring import Score, ranked, score, winner
 from quorum.experiments.matrix.worker import failure
+from quorum.replay.archive.sources import NoMarketDataError, open_archive
 from quorum.replay.cassette.find import Estimate, Span, estimate
-from quorum.replay.sweep import Outcome
+from quorum.replay.formats import moment
+from quorum.replay.sweep import Outcome, archive_settings
 from quorum.replay.trials import record_trials
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -89,23 +94,65 @@ def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:
     return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(holdout.days))
 
 
-def asking_books(plan: Plan) -> Iterator[tuple[Candidate, Book]]:
-    """Yield the listed candidates that ask outside models, with their books."""
-    for candidate in plan.candidates():
+class Preview(NamedTuple):
+    """The candidates as far as they are known before any backtest."""
+
+    books: dict[Candidate, Book]
+    invalid: Counter[str]
+    """Numbers of candidates without a valid book, by reason."""
+
+    @property
+    def asking(self) -> dict[Candidate, Book]:
+        """The candidates that ask outside models."""
+        return {candidate: book for candidate, book in self.books.items() if asks(book)}
+
+
+def preview_of(plan: Plan) -> Preview:
+    """Build the books of all candidates. Raises BookError if none is valid."""
+    preview = Preview({}, Counter())
+    for candidate in dict.fromkeys(_likely_candidates(plan)):
         try:
-            book = plan.book(candidate)
-        except BookError:  # its rows will say why
-            continue
-        if asks(book):
-            yield candidate, book
+            preview.books[candidate] = plan.book(candidate)
+        except BookError as error:
+            preview.invalid[str(error)] += 1
+    if not preview.books:
+        raise BookError(next(iter(preview.invalid)))
+    return preview
 
 
-def estimate_costs(plan: Plan, folds: Folds, cassette: Path) -> list[Estimate]:
-    """Price the unanswered questions of the listed candidates, as if each were also tested. No model is asked."""
+def _likely_candidates(plan: Plan) -> Iterator[Candidate]:
+    """Yield the candidates. A search that is told no scores has its true first batch, and draws the rest at random."""
+    if plan.matrix.search is None:
+        yield from plan.candidates()
+        return
+    from quorum.experiments.matrix.search import Study  # noqa: PLC0415 - Optuna is an extra
+
+    for base in plan.candidates():
+        study = Study(plan.matrix.search, base)
+        while batch := study.ask():
+            yield from batch
+
+
+def check_periods(plan: Plan, preview: Preview) -> None:
+    """Raise ArchiveError if a candidate has no market data in a period."""
+    readers = {(candidate.book, archive_settings(book)): book for candidate, book in preview.books.items()}
+    for ((name, _), book), period in product(readers.items(), plan.periods):
+        archive = plan.books[name].archive
+        with suppress(NoMarketDataError):
+            if any(map(len, open_archive(archive, book, period.start, period.end).frames())):
+                continue
+        start, end = moment(period.start) if period.start else "start", moment(period.end) if period.end else "end"
+        raise NoMarketDataError(
+            f"{archive}: has no market data for {name} from {start} to {end}; change `periods`, or import the data"
+        )
+
+
+def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> list[Estimate]:
+    """Price the unanswered questions of the candidates, as if each were also tested. No model is asked."""
     windows = [*plan.periods, *(window for split in folds.training for window in split)]
     windows += [holdout.window for path in folds.paths for holdout in path]
     distinct = {}
-    for candidate, listed in asking_books(plan):
+    for candidate, listed in preview.asking.items():
         for row in plan.rows(candidate, windows):
             book, span = drawn(listed, row.seed, row.sample), Span(plan.books[candidate.book].archive, *row.window)
             distinct[questions(book, span)] = book, span

@@ -22,6 +22,7 @@ from quorum.experiments.matrix.scoring import Metrics, Score, chained, mean_of, 
 from quorum.experiments.matrix.spec import Matrix
 from quorum.replay.cassette.find import asked_outside
 from quorum.replay.formats import day, number, percent
+from quorum.replay.measures.caveats import of_marks
 from quorum.replay.measures.comparison import sweep_caveats
 from quorum.replay.sweep import Outcome, Setting
 
@@ -120,13 +121,14 @@ def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
         return None
     runs = [as_written(runner, one) for one in ranking if one.metrics]
     days = sorted({each for outcome in runs[0] for each in outcome.days})
+    book = runner.books[runner.plan.rows(ranking[0].candidate, runner.plan.periods)[0]]
     chosen = Chosen(
         row=0,
         name=", ".join(f"{place} {value}" for place, value in ranking[0].candidate.setting.items()),
         trades=sum(outcome.trades for outcome in runs[0]),
         periods_per_year=runner.plan.periods_per_year,
         trials=tuple(outcome.trial for run in runs for outcome in run),
-        caveats=tuple(hindsight_caveats(runner.books[runner.plan.rows(ranking[0].candidate, runner.plan.periods)[0]])),
+        caveats=(*of_marks(book), *hindsight_caveats(book)),
     )
     rows = [row for row, one in enumerate(ranking) if one.metrics]
     market = _on(days, [replace(outcome, returns=outcome.market) for outcome in runs[0]])

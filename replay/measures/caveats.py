@@ -10,7 +10,7 @@ from quorum.replay.measures.decisions import QuestionRecord
 from quorum.replay.measures.marks import Marks
 from quorum.replay.measures.standstill import TradingWatch
 from quorum.replay.measures.untraded import why_untraded
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 
@@ -40,6 +40,15 @@ def of_trading(
         yield "If lessons.avoid was learned from trades of this period, the result is too good; judge it on later data."
     if book.accounts:
         yield "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them."
+
+
+def of_marks(book: Book) -> Iterator[str]:
+    """Yield a warning if some midnights have no mark of equity."""
+    if NS_PER_DAY % (book.mark_every_min * NS_PER_MIN):
+        yield (
+            f"mark_every_min {book.mark_every_min} does not divide a day, which distorts daily returns and the Sharpe"
+            " ratio; use a divisor of 1440."
+        )
 
 
 def _of_execution(book: Book) -> Iterator[str]:

@@ -143,10 +143,12 @@ class VoterLedger(msgspec.Struct, frozen=True, kw_only=True):
     lines: list[Line]
     total: Line
     coalitions: list[Coalition]
+    caveats: tuple[str, ...] = ()
+    """Reasons to doubt a share even if its interval excludes zero."""
 
     def notes(self) -> Iterator[str]:
         """Yield what to know before acting on a figure."""
-        yield self._conclusion()
+        yield " ".join((self._conclusion(), *self.caveats))
         yield (
             f"Share: what a voter adds, averaged over the coalitions that it could join ({len(self.coalitions)}"
             " replays). Last to join: what it adds to all the others, before its bill; read this before you drop one."

@@ -292,3 +292,20 @@ def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> No
         row = pq.read_table(out / "full" / "equity.parquet").to_pylist()[-1]
         profit = row["unrealised_pnl"] + row["realised_pnl"] - row["fees"]
         assert profit == pytest.approx(logged.end_equity - logged.start_equity)
+
+
+def test_compiling_in_an_earlier_pass_is_not_deducted_from_the_last(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorum.replay.run.TimingListener.done", True)
+    monkeypatch.setattr("quorum.replay.run.TimingListener.duration", 3600.0)
+    timing = msgspec.to_builtins(_run(tmp_path, "none"))["timing"]
+    assert timing["compiled_s"] == 3600
+    assert min(value for value in timing.values() if isinstance(value, float)) >= 0
+
+
+@pytest.mark.parametrize(("minutes", "warns"), [(7, True), (1440, False), (10080, True)])
+def test_warns_of_marks_that_miss_midnight(tmp_path: Path, minutes: int, warns: bool) -> None:
+    marking = msgspec.structs.replace(BOOK, mark_every_min=minutes)
+    run = Run(marking, Settings(archive=SESSION / "archive", out=tmp_path))
+    assert ("does not divide a day" in str(run.cautions())) == warns

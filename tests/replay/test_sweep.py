@@ -137,3 +137,9 @@ def test_rejects_varying_instrument_ids(data: dict[str, Any]) -> None:
 def test_rejects_a_missing_archive(data: dict[str, Any], tmp_path: Path) -> None:
     with pytest.raises(ArchiveError):
         next(sweep(data, settings_of(VARIED), Sources(archive=tmp_path / "none"), workers=2))
+
+
+@pytest.mark.parametrize("path", ["mark_every_min", "periods_per_year"])
+def test_rejects_varying_how_runs_are_measured(path: str) -> None:
+    with pytest.raises(BookError, match=f"{path} cannot be varied"):
+        settings_of({path: [252, 365]})

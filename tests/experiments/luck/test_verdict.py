@@ -77,3 +77,8 @@ def test_ruin_is_final() -> None:
 def test_planted_experiments() -> None:
     assert sum(claims(WORLDS[n % 5], 0, 365, n)[0] for n in range(60)) <= 6
     assert sum(claims(WORLDS[n % 5], 6, 365, n)[0] for n in range(20)) >= 18
+
+
+def test_every_favourable_verdict_says_how_to_declare_unlogged_trials() -> None:
+    sentences = [judge(run(sharpe), 0, 1, 365).sentence for sharpe in (0.5, 2.5, 10)]
+    assert ["--other-trials" in sentence for sentence in sentences] == [False, True, True]

@@ -261,8 +261,47 @@ def test_only_one_process_runs_an_experiment(lab: Lab) -> None:
         ({"parameters": SIZES, "search": SEARCH}, "varied twice"),
         ({"periods": [{"to": "2024-02-01"}, {"from": "2024-01-01"}]}, "overlap"),
         ({"validation": {"method": "walk_forward", "train_days": 9, "test_days": 1}}, "none is left"),
+        ({"parameters": {"mark_every_min": [60, 10080]}}, "how runs are measured"),
+        ({"search": {"trials": 2, "parameters": {"periods_per_year": [252, 365]}}}, "how runs are measured"),
+        ({"models": {"weekly": {"mark_every_min": 10080}}}, "how runs are measured"),
         ({"seeds": 1000, "samples": 1000}, "exceed the limit"),
     ],
 )
 def test_a_bad_matrix_is_refused(lab: Lab, matrix: dict[str, object], reason: str) -> None:
     assert reason in refusal(*lab.command(**matrix))
+
+
+def test_books_with_different_marks_are_refused_and_odd_marks_get_a_warning(lab: Lab) -> None:
+    shutil.copy(lab.root / "book.yaml", lab.root / "hourly.yaml")
+    lab.write_book(mark_every_min=10080)
+    assert "differ in mark_every_min" in refusal(*lab.command(books=["book.yaml", "hourly.yaml"]))
+    assert "does not divide a day" in str(lab.summary()["caveats"])
+
+
+@pytest.mark.parametrize(
+    ("matrix", "reason"),
+    [
+        ({"parameters": {"risk.order_pc": [1]}}, "did you mean order_pct"),
+        ({"search": {"trials": 2, "parameters": {"risk.order_pc": [1]}}}, "did you mean order_pct"),
+        ({"parameters": {"risk.order_pct": [5, "much"]}}, "1 of 2 candidates would fail"),
+        ({"periods": [{"from": "2001-01-01", "to": "2002-01-01"}]}, "no market data for book.yaml from 2001"),
+        ({"periods": [{"from": f"{day(DAY)}T20:00", "to": f"{day(DAY)}T21:00"}]}, "no market data"),
+    ],
+)
+def test_an_estimate_fails_if_rows_would(lab: Lab, matrix: dict[str, object], reason: str) -> None:
+    result = quorum(*lab.command(**matrix), "--estimate")
+    assert result.code
+    assert reason in result.err
+
+
+def test_an_estimate_prices_each_trial_that_changes_the_questions(lab: Lab) -> None:
+    def questions(**matrix: object) -> int:
+        return int(quorum(*lab.command(**matrix), "--estimate").out.split("; ")[1].split()[0])
+
+    with stub_model() as stub:
+        asked = {"models": ["one"], "every_min": 60}
+        lab.write_book(models={"one": model(stub)}, analysts=asked, consensus={"agree": 1})
+        once = questions()
+        assert questions(search={"trials": 12, "parameters": SIZES}) == once > 0
+        assert questions(search=SEARCH) == 3 * once
+        assert stub.calls == 0

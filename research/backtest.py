@@ -73,7 +73,9 @@ def replay(
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
-    running = Replay(built, Settings(**msgspec.structs.asdict(sources), out=folder, log=log, report=report))
+    inputs = msgspec.structs.asdict(sources)
+    del inputs["warm_from_ns"]  # a single replay starts cold
+    running = Replay(built, Settings(**inputs, out=folder, log=log, report=report))
     _warn(running.cautions())
     if run_with_progress(running).interrupted:
         raise KeyboardInterrupt(f"the partial run is in {folder}")

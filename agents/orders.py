@@ -140,9 +140,9 @@ class Orders(WorkingOrders):
         answers: list[Event] = []
         for role, levels in entry.protection.items():
             attempts = entry.attempts.get(role, 0)
-            if role in working or attempts > MAX_ATTEMPTS:
+            if role in working:
                 continue
-            entry.attempts = entry.attempts | {role: attempts + 1}
+            entry.attempts = entry.attempts | {role: min(attempts, MAX_ATTEMPTS) + 1}
             if attempts < MAX_ATTEMPTS:
                 order = Order(
                     index=entry.index,
@@ -154,6 +154,8 @@ class Orders(WorkingOrders):
                     exit_kind=levels.kind,
                 )
                 answers.append(self._request(cause, order, levels))
+            elif role == "stop" and entry_id not in self.state.unprotected:
+                self.state.unprotected.append(entry_id)
         return answers
 
     def _request(
@@ -283,10 +285,10 @@ class Orders(WorkingOrders):
         return order
 
     def _forget_oldest(self) -> None:
-        """Forget finished orders beyond MAX_DONE, except entries whose stop or target is still working."""
+        """Forget finished orders beyond MAX_DONE, except entries whose stop or target is working or owed."""
         surplus = len(self._done) - MAX_DONE
         if surplus > 0:
-            protected = {order.protects for order in self.state.working.values()}
+            protected = {order.protects for order in self.state.working.values()}.union(self.state.unprotected)
             for order_id in list(islice((done for done in self._done if done not in protected), surplus)):
                 del self._done[order_id]
 
@@ -373,7 +375,13 @@ class Orders(WorkingOrders):
             answers = self._protect(event, event.order, order)
         elif order is not None and order.protects in self.state.working:
             answers = self.cancel_entries(event, f"its {order.role} has traded", index, OTHER[order.side])
+        self.state.unprotected = [entry_id for entry_id in self.state.unprotected if self._is_held(entry_id)]
         return [*answers, *self._cancel_idle(event, index, event.quantity)]
+
+    def _is_held(self, entry_id: str) -> bool:
+        entry = self.known(entry_id)
+        is_on_its_side = entry is not None and self._portfolio.quantity(entry.index) * SIGN[entry.side] > ZERO
+        return is_on_its_side and not self._is_closed_child(entry_id)
 
 
 def _signed(side: Side, quantity: Decimal) -> Decimal:

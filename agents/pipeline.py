@@ -96,6 +96,7 @@ class Desk(BulkDesk):
         sizer: Sizer = Sizer(
             book, self.features, self.portfolio, self.breakers, self.orders, self.trades, self.lessons, own_risk
         )
+        self.sizer = sizer
         router = Router(book, self.features, sizer, self.strategy, self.orders)
         risk = Risk(book, sizer, self.orders, router)
         has_futures = any(instrument.expiry for instrument in book.instruments)

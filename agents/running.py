@@ -15,6 +15,7 @@ import msgspec
 from quorum.agents.agent import NEVER
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
+from quorum.agents.risk.checks.room import withdrawable
 from quorum.agents.rules.changes import Held, change_refusal, misnamed, retirement_refusal
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.series.warmup import bars_until_warm
@@ -100,8 +101,7 @@ class RunningBook:
             return alert, self._refused(request, alert.text)
         reason = RETIRED if self.is_retired else misnamed(self.name, book)
         if before is not None and not reason:
-            free = min(before.portfolio.state.cash, before.portfolio.equity())
-            reason = change_refusal(before.book, book, held_by(before), free)
+            reason = change_refusal(before.book, book, held_by(before), withdrawable(before.sizer.facts))
         if reason:
             return (self._refused(request, reason),)
         if before is None:

@@ -25,6 +25,8 @@ class OrdersState(State, kw_only=True):
     """int64[instruments]: side (1 long, -1 short, 0 flat) that the book will be on once its working orders are done."""
     schedules: dict[str, Schedule] = msgspec.field(default_factory=dict)
     """Entries that are being sent as child orders, by approval. `due` is the next step of one."""
+    unprotected: list[str] = msgspec.field(default_factory=list)
+    """Entries of open positions whose stop was given up."""
 
 
 class WorkingOrders(Agent[OrdersState]):

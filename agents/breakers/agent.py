@@ -213,6 +213,15 @@ class Breakers(Board):
         text = f"{event.key}: {broken}; nothing is opened until an operator resumes the book"
         return self._halt(event, "invariant", text)
 
+    def check_stops(self, cause: Event) -> list[Event]:
+        """Block new positions until an operator resumes the book, if the orders agent has given up on a stop."""
+        if not self._orders.state.unprotected or self.find("invariant"):
+            return []
+        tripped = self._open(cause, Trip("invariant", "", 0))
+        return [
+            msgspec.structs.replace(tripped, reason=f"{cause.key} has no stop; resume the book to request it again")
+        ]
+
     def on_difference_found(self, event: DifferenceFound) -> list[Event]:
         """Block new positions until an operator resumes the book."""
         text = f"{event.key}: {event.text}. {event.advice} Nothing is opened until an operator resumes the book."

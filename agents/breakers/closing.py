@@ -1,6 +1,7 @@
 """Keeps instruments flat while a breaker with the action `close` is open.
 
-The strategy closes them as it does after the kill switch: manual positions too, and whatever still fills.
+The strategy closes them as it does after the kill switch: manual positions too, and whatever still fills. Since this
+agent runs after the orders agent, it also has the breakers check for a stop that was just given up.
 """
 
 from __future__ import annotations
@@ -8,15 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from quorum.agents.agent import Agent, Handler, State
-from quorum.agents.breakers.board import Board
+from quorum.agents.breakers.agent import Breakers
 from quorum.agents.features import Features
 from quorum.agents.orders import Orders
 from quorum.agents.rules.crossing import would_keep
 from quorum.agents.strategy import KILLED, Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 
 
 class Closing(Agent[State]):
@@ -24,7 +26,7 @@ class Closing(Agent[State]):
 
     name = "closing"
 
-    def __init__(self, book: Book, board: Board, strategy: Strategy, features: Features, orders: Orders) -> None:
+    def __init__(self, book: Book, board: Breakers, strategy: Strategy, features: Features, orders: Orders) -> None:
         """This agent must be restored after `board` and `strategy`."""
         super().__init__(book, State())
         self._board, self._strategy, self._features, self._orders = board, strategy, features, orders
@@ -36,8 +38,13 @@ class Closing(Agent[State]):
         self._strategy.keep_out(self.name, self._closed)
 
     def handlers(self) -> Mapping[type[Event], Handler]:
-        """Return handlers for trips, resets and fills."""
-        return {BreakerTripped: self.on_breaker, BreakerReset: self.on_breaker, OrderFilled: self.on_order_filled}
+        """Return handlers for trips, resets, fills, and the events at which a stop may be given up."""
+        return {
+            BreakerTripped: self.on_breaker,
+            BreakerReset: self.on_breaker,
+            OrderFilled: self.on_order_filled,
+            **dict.fromkeys((OrderRejected, OrderCanceled, OrderExpired, PositionChanged), self._board.check_stops),
+        }
 
     def on_order_filled(self, event: OrderFilled) -> Iterable[Event]:
         """Make a side wait for a new signal if its stop or target fills before the breaker's exit."""

@@ -21,6 +21,7 @@ from quorum.agents.exits.orders import ManagedOrders
 from quorum.agents.features import Features
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
+from quorum.agents.risk.size import LEAST_MOVE_TICKS
 from quorum.agents.rules.crossing import called_for
 from quorum.agents.rules.money import CONTEXT, ZERO, divide, exact, plain
 from quorum.agents.rules.order import NOT_RESTING, OTHER, SIGN, Order
@@ -38,8 +39,8 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.predictions import PositionPredicted
 
 NO_LEVEL = (0.0, inf)
-STOP_RETRY_S = 60
-"""Pause after the venue has refused a moved stop. It grows by as much with each refusal."""
+REFUSED_S = 60
+"""Pause after the venue has refused a moved stop or a partial exit. It grows by as much with each refusal."""
 NO_MORE_ADDS = "The rule wanted a larger position, but it already had `exits.max_adds` adds and stayed as it was."
 
 
@@ -102,6 +103,8 @@ class Exits(Agent[ExitsState]):
             for key, position in self.state.positions.items():
                 is_priced = has_price and key == event.key and event.occurred_at >= position.opened_at
                 if (is_priced or self._rule) and self._is_kept(position):
+                    if is_priced and not position.atr:
+                        position.atr = self._measured_atr(position.index)
                     view = self._view(position)
                     answers += self._make_moves(event, view, float(view.price) if is_priced else -inf)
                     answers += self._settle(event, position)
@@ -137,8 +140,9 @@ class Exits(Agent[ExitsState]):
             position.fraction = exact(move.reached)
         else:
             reason = f"the position has gained {move.reached:g} ATRs"
-            position.taken_atr, position.may_add = move.reached, False
+            position.taken_atr, position.untaken, position.may_add = move.reached, ZERO, False
         if move.quantity:
+            position.is_reducing = True
             yield self._propose(cause, position, 0, reason, exit_kind=move.kind, max_quantity=plain(move.quantity))
         else:
             key = self.book.instruments[position.index].id
@@ -256,7 +260,16 @@ class Exits(Agent[ExitsState]):
             elif position and order.exit_kind == "time_exit" and self.book.strategy.mode != "advisory":
                 # A vote may have come while the exit was under way.
                 self._strategy.spend(self.lead_of[event.key], position.side)
+        if opens and not positions[event.key].atr:
+            text = f"{event.key}: the ATR is not measured yet; any exits and adds that count in ATRs wait for it"
+            return (self.emit(AlertRaised, event, event.key, severity="info", text=text),)
         return ()
+
+    def _measured_atr(self, index: int) -> Decimal:
+        """Return the ATR, or 0 if it rests on too few bars or the price stands still."""
+        row, tick = self._features.state.rows[self.listings[index][0]], float(self.book.instruments[index].tick_size)
+        is_measured = row.item(f.BARS) >= self.book.features.atr and row.item(f.ATR) >= LEAST_MOVE_TICKS * tick
+        return exact(row.item(f.ATR)) if is_measured else ZERO
 
     def _opened(self, fill: OrderFilled, entry: Order) -> Managed:
         side, stop = SIGN[entry.side], entry.trigger_of("stop")
@@ -266,24 +279,40 @@ class Exits(Agent[ExitsState]):
             opened_at=min(fill.occurred_at, fill.observed_at),
             first_price=side * entry.first_price,
             added_at=side * entry.first_price,
-            atr=exact(self._features.state.rows.item(self.lead_of[fill.key], f.ATR)),
+            atr=self._measured_atr(entry.index),
             stop=ANY_PRICE if stop is None else side * max(stop, ZERO),
             target_price=entry.trigger_of("target"),
             fraction=exact(self.state.proposed[self.lead_of[fill.key]]),
         )
 
     def on_order_ended(self, event: OrderRejected | OrderCanceled | OrderExpired) -> Iterator[Event]:
-        """Pause after the venue has not taken a moved stop."""
+        """Pause after the venue has not taken a moved stop or a partial exit."""
         order, position = self._orders.known(event.order), self.state.positions.get(event.key)
         if order and order.moves_to and not order.canceling and position and "stop" not in position.pauses:
             position.refusals += 1
-            pause_s = position.refusals * STOP_RETRY_S
+            pause_s = position.refusals * REFUSED_S
             position.pauses["stop"] = event.observed_at + pause_s * NS_PER_S
             was_refused = type(event) is OrderRejected and event.reason != NOT_RESTING
             if position.refusals == 1 and order.replaces in self._orders.state.working and was_refused:
                 text = f"{event.key}: the stop was not moved to {order.moves_to}; the old one stays until a retry works"
                 yield self.emit(AlertRaised, event, event.key, severity="warning", text=text)
+        elif order and order.role == "exit" and not order.closes_all and position and position.is_reducing:
+            self._put_back(event, position, order)
         yield from self.on_progress(event)
+
+    def _put_back(self, cause: Event, position: Managed, order: Order) -> None:
+        """Make the rest of a partial exit due again after a pause, once the orders agent has given up on it."""
+        with localcontext(CONTEXT):
+            held = self._portfolio.quantity(position.index) * position.side
+            if held <= order.left or any(each.role == "exit" for each in self._orders.under_way(position.index)):
+                return
+            if order.exit_kind == "scale_out":
+                position.fraction = position.fraction * held / (held - order.left)
+            else:
+                position.untaken = order.left
+        position.is_reducing = False
+        position.failed_parts += 1
+        position.pauses["part"] = cause.observed_at + position.failed_parts * REFUSED_S * NS_PER_S
 
     def on_progress(self, event: Event) -> Iterable[Event]:
         """Forget a position that is closed, or go on with it now that its orders have changed."""
@@ -307,6 +336,8 @@ class Exits(Agent[ExitsState]):
         with localcontext(CONTEXT):
             view = self._view(position)
             levels = [move.at for move in stop_moves(view, self._settings)] + [move.at for move in self._trades(view)]
+            if not position.atr:
+                levels.append(ANY_PRICE)  # any row may close the bar that measures it
             self.state.levels[position.index] = position.side, min(map(float, levels), default=inf)
             if position.stop_kind and "stop" not in position.pauses:
                 price = plain(abs(view.on_tick(position.stop)))

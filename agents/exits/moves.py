@@ -20,7 +20,10 @@ from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.events.execution import ExitKind
 
 ANY_PRICE = Decimal("-Infinity")
+NO_PRICE = Decimal("Infinity")
 LEAST_FRACTION = Decimal("0.0001")
+UNMEASURED_STEP = Decimal("0.001")
+"""Least move of a stop while there is no ATR, as a share of the first price."""
 
 
 class Managed(msgspec.Struct, kw_only=True):
@@ -31,6 +34,7 @@ class Managed(msgspec.Struct, kw_only=True):
     opened_at: int
     first_price: Decimal
     atr: Decimal
+    """0 until it is measured. Moves that count in ATRs wait for that."""
     stop: Decimal
     """Where the stops of all its entries should be; ANY_PRICE if it has none."""
     stop_kind: ExitKind | None = None
@@ -41,6 +45,11 @@ class Managed(msgspec.Struct, kw_only=True):
     largest: Decimal = ZERO
     taken_atr: float = 0.0
     """Gain up to which profits have been taken."""
+    untaken: Decimal = ZERO
+    """Quantity of those profits that the venue has failed to close."""
+    is_reducing: bool = False
+    """Whether a partial exit was proposed since the last one failed."""
+    failed_parts: int = 0
     added_at: Decimal
     """Price of the last attempt to add, or of the first fill."""
     adds: int = 0
@@ -56,7 +65,7 @@ class Managed(msgspec.Struct, kw_only=True):
     refusals: int = 0
     """Number of times that the venue has not taken a moved stop."""
     pauses: dict[str, int] = {}
-    """Times until which a `stop`, an `add`, a `time_exit` or the exit of a `leftover` is not tried again."""
+    """Times until which a `stop`, an `add`, a `part`, a `time_exit` or a `leftover` is not tried again."""
 
 
 class View(NamedTuple):
@@ -76,7 +85,7 @@ class View(NamedTuple):
 
     def after_gain(self, count: float) -> Decimal:
         """Return the price at which the position has gained this many ATRs."""
-        return self.position.first_price + self.atrs(count)
+        return self.position.first_price + self.atrs(count) if self.position.atr else NO_PRICE
 
     def on_tick(self, stop: Decimal) -> Decimal:
         """Round a stop to a tick, away from the market."""
@@ -124,9 +133,11 @@ class Add(NamedTuple):
 def stop_moves(view: View, settings: ExitSettings) -> Iterator[Tighten]:
     """Yield the ways in which the stop may tighten next."""
     position, step = view.position, view.atrs(settings.min_step_atr)
+    if not position.atr:
+        step = max(step, abs(position.first_price) * UNMEASURED_STEP)
     least = position.stop + step
     start = view.after_gain(settings.trail_after_atr) if settings.trail_after_atr else ANY_PRICE
-    if settings.trail_atr:
+    if settings.trail_atr and position.atr:
         distance = view.atrs(settings.trail_atr)
         yield Tighten(max(start, least + distance), "trailing_stop", view.on_tick(view.price - distance))
     if settings.trail_pct:
@@ -141,10 +152,14 @@ def stop_moves(view: View, settings: ExitSettings) -> Iterator[Tighten]:
 def reductions(view: View, settings: ExitSettings) -> Iterator[Reduce]:
     """Yield the parts that may be closed. A take-profit includes the earlier ones that the price has jumped over."""
     position, percent = view.position, ZERO
+    if "part" in position.pauses:
+        return
+    if position.untaken and settings.take_profits and (quantity := view.part(position.untaken)):
+        yield Reduce(view.after_gain(position.taken_atr), "partial_take_profit", quantity, position.taken_atr)
     for level in settings.take_profits:
         if level.at_atr > position.taken_atr:
             percent += exact(level.close_pct)
-            quantity = view.part(position.largest * percent / 100)
+            quantity = view.part(position.untaken + position.largest * percent / 100)
             yield Reduce(view.after_gain(level.at_atr), "partial_take_profit", quantity, level.at_atr)
     change = resize(view, settings)
     if change < ZERO and (quantity := view.part(view.quantity * -change / position.fraction)):
@@ -157,7 +172,8 @@ def additions(view: View, settings: ExitSettings) -> Iterator[Add]:
     if not position.may_add or position.adds >= settings.max_adds:
         return
     if settings.add_every_atr:
-        yield Add(position.added_at + view.atrs(settings.add_every_atr), exact(settings.add_pct) / 100)
+        at = position.added_at + view.atrs(settings.add_every_atr) if position.atr else NO_PRICE
+        yield Add(at, exact(settings.add_pct) / 100)
     elif "add" not in position.pauses and (change := resize(view, settings)) > ZERO:
         yield Add(ANY_PRICE, change)
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
 
+from quorum.agents.agent import Handler
 from quorum.agents.entries.agent import ScheduledOrders
 from quorum.agents.rules.money import ZERO, magnitude, multiply
 from quorum.agents.rules.order import OTHER, SIGN, Levels, Order
 from quorum.schemas.base import Event
+from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.execution import (
     ExitKind,
     OrderAccepted,
@@ -20,6 +23,18 @@ from quorum.schemas.events.execution import (
 
 class ManagedOrders(ScheduledOrders):
     """The orders agent, with stops that move. It finishes a replacement even if the book's settings have changed."""
+
+    def handlers(self) -> Mapping[type[Event], Handler]:
+        """Add the operator's resume."""
+        return {**super().handlers(), BookResumed: self.on_book_resumed}
+
+    def on_book_resumed(self, event: BookResumed) -> Iterator[Event]:
+        """Request the stops that were given up, with a new count of attempts."""
+        entries, self.state.unprotected = self.state.unprotected, []
+        for entry_id in entries:
+            if entry := self.known(entry_id):
+                entry.attempts = entry.attempts | {"stop": 0}
+                yield from self._protect(event, entry_id, entry)
 
     def stops_of(self, entry_id: str) -> dict[str, Order]:
         """Return the stops of an entry that are working and not being canceled."""

@@ -67,8 +67,11 @@ class Size:
         return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
 
     def still_wanted(self, limits: RiskSettings, sizing: Sizing, unit: Decimal, equity: Decimal) -> Decimal | Denial:
-        """Return the notional of an entry that has waited, during which the market may have left its stop behind."""
+        """Return the notional of an entry that has waited, during which the market and the limits may have moved."""
         notional = multiply(sizing.quantity, unit)
+        if limits.order_quantity is None and limits.order_pct < sizing.order_pct:
+            full = percent_of(equity, exact(limits.order_pct))
+            notional = _reduce(sizing, "order_pct", limits.order_pct, notional, full)
         if limits.sizing not in ("volatility", "risk_per_trade"):
             return notional
         asked = self._asked(limits, sizing, equity)

@@ -71,6 +71,7 @@ class Sizer:
             price=to_tick(price, tick),
             clamps=[],
             max_notional=ZERO,
+            order_pct=self.limits.order_pct,
             adds_to=entry.adds_to,
             **levels_on_tick(event, tick, side),
         )

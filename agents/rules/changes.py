@@ -40,7 +40,7 @@ def misnamed(name: str, book: Book) -> str:
 def change_refusal(before: Book, after: Book, held: Mapping[str, Held], free: Decimal) -> str:
     """Return why a book with these holdings cannot switch to other settings, or an empty string.
 
-    `free` is the cash that can be withdrawn: at most what the book has, without what it owes for short sales.
+    `free` is the cash that can be withdrawn.
     """
     if reason := _money_refusal(before, after):
         return reason

@@ -141,6 +141,8 @@ class Sizing(msgspec.Struct, kw_only=True):
     limit_price: Decimal | None = None
     wanted: Decimal = ZERO
     """Notional before any limit."""
+    order_pct: float = 0.0
+    """The setting under which it was sized."""
     manual: TradeProposed | None = None
     """The proposal, if an operator requested it. If its target is flat, this is the size of an exit."""
     closes: Decimal = ZERO

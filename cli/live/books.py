@@ -247,6 +247,7 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
 
 def _effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
     """Yield lines that describe what a change does to a running book. Raises BookError if it is not allowed now."""
+    from quorum.agents.risk.checks.room import withdrawable
     from quorum.agents.rules.changes import Held, change_refusal, differences
     from quorum.agents.running import held_by
     from quorum.streams.ops.changes import present_state
@@ -267,8 +268,7 @@ def _effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
     if desk is None:
         return
     held = {name: what for name, what in held_by(desk).items() if what != Held()}
-    free = min(desk.portfolio.state.cash, desk.portfolio.equity())
-    refusal = change_refusal(before, after, held, free)
+    refusal = change_refusal(before, after, held, withdrawable(desk.sizer.facts))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
     for name, what in held.items():

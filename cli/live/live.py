@@ -312,7 +312,7 @@ def _apply(kafka: Kafka, registry: Registry, books: Sequence[Book], *, yes: bool
     changed = changes_of(kafka, registry, books)
     confirm([book for book in changed if book.name in running], yes=yes)
     trust_books(books)
-    request_changes(kafka, changed, getuser())
+    request_changes(kafka, changed, getuser(), "the book's file was new or had changed at start-up")
     others = sorted(running - {book.name for book in books})
     if others:
         sys.stdout.write(f"also running: {', '.join(others)}; to retire one, run `quorum books retire NAME`\n")

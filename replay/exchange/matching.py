@@ -44,6 +44,8 @@ class Working(msgspec.Struct, kw_only=True, gc=False):
     """`observed_at` of the last of these events."""
     met: bool = False
     """Whether it has been matched against a row."""
+    is_taking: bool = False
+    """Whether it is a limit order that has been marketable ever since it arrived."""
     is_dormant: bool = False
     """Whether it protects an entry that has not filled yet."""
     cancel_reason: str | None = None
@@ -139,13 +141,22 @@ def match(order: Working, moment: Moment) -> Hit | None:
     was_active = order.active_at <= moment.starts_at
     if order.triggered:
         return Hit(first, at_start=True) if was_active else Hit(last, at_start=False)
-    rule, is_first_row, is_quote = _RULES[order.request.order_type], not order.met, kind == QUOTE
+    rule, may_take, is_quote = _RULES[order.request.order_type], order.is_taking or not order.met, kind == QUOTE
     if buys:
-        return rule(BuyerView(order.level, first, low, high, last, was_active, is_first_row, is_quote))
-    hit = rule(BuyerView(-order.level, -first, -high, -low, -last, was_active, is_first_row, is_quote))
+        return rule(BuyerView(order.level, first, low, high, last, was_active, may_take, is_quote))
+    hit = rule(BuyerView(-order.level, -first, -high, -low, -last, was_active, may_take, is_quote))
     if hit is None:
         return None
     return Hit(-hit.price, hit.at_start, hit.liquidity, None if hit.worst is None else -hit.worst)
+
+
+def keeps_taking(order: Working, moment: Moment, hit: Hit | None) -> bool:
+    """Return whether a limit order that was marketable on arrival has still seen no price beyond its limit."""
+    if order.request.order_type != "limit" or not (order.is_taking or (hit and hit.liquidity == "taker")):
+        return False
+    if order.request.side == "buy":
+        return moment.values[0 if moment.kind == TRADE else 1] <= order.level  # the price, or the high or the ask
+    return moment.values[2 if moment.kind == BAR else 0] >= order.level  # the low, or the price or the bid
 
 
 def would_take(order: Working, moment: Moment, hit: Hit | None) -> bool:
@@ -192,8 +203,8 @@ class BuyerView(NamedTuple):
     last: float
     was_active: bool
     """Whether the order was active by the row's first instant. If not, only `last` is surely later than the order."""
-    is_first_row: bool
-    """Whether this is the first row that the order meets."""
+    may_take: bool
+    """Whether the order has not come to rest yet."""
     is_quote: bool
     """Whether the price is a quote, which the order can take, and not the print of somebody else's trade."""
 
@@ -213,12 +224,12 @@ def _take_profit(m: BuyerView) -> Hit | None:
 
 
 def _limit(m: BuyerView) -> Hit | None:
-    """Take what is on offer at arrival. After that, trade at the limit once the price goes through it."""
+    """Take what is on offer until the order rests. After that, trade at the limit once the price goes through it."""
     if not m.was_active:
-        if m.is_first_row and m.high < m.level:
+        if m.may_take and m.high < m.level:
             return Hit(m.last, at_start=False)
         return Hit(m.level, at_start=False, liquidity="maker") if m.last < m.level else None
-    if m.is_first_row and (m.first < m.level or (m.is_quote and m.first == m.level)):
+    if m.may_take and (m.first < m.level or (m.is_quote and m.first == m.level)):
         return Hit(m.first, at_start=True)
     return Hit(m.level, m.first < m.level, "maker") if m.low < m.level else None
 

@@ -25,6 +25,7 @@ from quorum.replay.exchange.matching import (
     Working,
     awaits_row,
     is_late,
+    keeps_taking,
     match,
     meets,
     moment_of,
@@ -127,7 +128,7 @@ class SimulatedExchange:
                 due = order.ends_at
             if order.is_dormant:
                 continue
-            if order.triggered or not order.met or order.awaits_row:
+            if order.triggered or order.is_taking or not order.met or order.awaits_row:
                 if order.active_at < wake_at:  # noqa: PLR1730
                     wake_at = order.active_at
             else:
@@ -289,8 +290,9 @@ class SimulatedExchange:
             draft = self._replies.first(OrderRejected, order.request, at, reason=WOULD_TAKE)
             events.append(self._replies.next(draft, order, moment.observed_at))
             return
-        order.met = True
-        if hit is None:
+        awaits_quote = order.is_taking and moment.kind < self._state.seen.source.item(order.index)
+        order.met, order.is_taking = True, keeps_taking(order, moment, hit)
+        if hit is None or awaits_quote:
             return
         entry = self._state.orders.get(order.request.protects)
         if entry is not None and moment.last_at < entry.ends_at:

@@ -41,7 +41,9 @@ def lost_stop(scene: Scene) -> Event:
     for _ in range(MAX_ATTEMPTS - 1):
         stop = orders_in(scene.desk.apply(rejected(stop)))["stop"]
     scene.desk.apply(rejected(stop))
-    return filled(orders["entry"], 100, "1", number=1)
+    scene.desk.apply(filled(orders["target"], 120, "4"))
+    scene.desk.apply(resume(1))  # losing the stop has halted the book; now it is flat, and the entry fills late
+    return filled(orders["entry"], 100, "5", number=1)
 
 
 def lost_cash(scene: Scene) -> Event:

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorum.cli.book.files import load_book
+from quorum.cli.live.live import _apply
 from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import BookError
 from tests.cli.commands import SESSION, quorum, refusal
@@ -112,3 +113,9 @@ def test_applying_another_limit_needs_a_reason(
     monkeypatch.setenv(f"QUORUM_{variable}", "7")
     ended = quorum("books", "apply", BOOK, "--yes", "--reason", reason)
     assert (request.called, "say why" not in ended.err, ended.code == 0) == (is_sent,) * 3
+
+
+def test_a_change_at_start_up_records_its_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.streams.ops.changes.request_changes", request := Mock())
+    _apply(Mock(), Mock(books=[], retired=[]), [load_book(BOOK)], yes=True)
+    assert "changed at start-up" in request.call_args.args[3]

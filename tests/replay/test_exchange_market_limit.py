@@ -177,6 +177,28 @@ def test_market_orders_fill_at_the_next_available_price(scene: Scene) -> None:
         ["a filled 1 @ 98 as maker at 3s"],
     ),
     Scene(
+        "what one quote cannot fill keeps taking quotes, until the ask has been beyond the limit",
+        [quote(2, 95, 96, 1, 1), trade(3, 95), quote(4, 96, 97, 1, 1), quote(5, 97, 99), quote(6, 95, 96)],
+        [(1, order("a", "buy", "3", limit="98"))],
+        [
+            "a filled 1 @ 96 as taker at 2s, 2 left",
+            "a filled 1 @ 97 as taker at 4s, 1 left",
+            "a filled 1 @ 98 as maker at 6s",
+        ],
+        {"max_volume_pct": 100},
+    ),
+    Scene(
+        "a sell keeps taking trades in the same way",
+        [trade(2, 100, 1), trade(3, 98), trade(4, 99, 1), trade(5, 97), trade(6, 100)],
+        [(1, order("a", "sell", "3", limit="98"))],
+        [
+            "a filled 1 @ 100 as taker at 2s, 2 left",
+            "a filled 1 @ 99 as taker at 4s, 1 left",
+            "a filled 1 @ 98 as maker at 6s",
+        ],
+        {"max_volume_pct": 100},
+    ),
+    Scene(
         "a limit is not slipped",
         [bar(0, FLAT), bar(1, "97 99 96 98")],
         [(60, order("a", "buy", limit="98"))],

@@ -143,12 +143,8 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
     are bounded too, since they take their cash from the same account.
     """
     facts, instrument, least = entry.facts, entry.instrument, entry.facts.exact[name]
-    spare, at_risk = subtract(_free(entry), _fees_due(entry)), ZERO
-    for k, size in (*_others(entry), (entry.index, entry.held)):
-        if facts.holding(k).is_cross:
-            other, side = facts.book.instruments[k], -1 if facts.orders.open_on(k, -1) else 1
-            spare = add(spare, multiply(size, subtract(_initial(other), _maintenance(other))))
-            at_risk = add(at_risk, multiply(size, _loss(other, side)))
+    free = subtract(_free(entry), _fees_due(entry))
+    spare, at_risk = _cross_margin(facts, free, (*_others(entry), (entry.index, entry.held)))
     is_cross = facts.holding(entry.index).is_cross
     takes = add(_maintenance(instrument) if is_cross else _initial(instrument), _fee(entry, entry.index))
     risks = _loss(instrument, entry.side) if is_cross else ZERO
@@ -159,6 +155,37 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
     if at_risk or risks:
         most = divide(subtract(spare, percent_of(at_risk, least)), add(takes, percent_of(risks, least)))
         yield Bound(name, least, floor_to_step(most, COST_STEP), after=after)
+
+
+def withdrawable(facts: Facts) -> Decimal:
+    """Return the cash that can be paid out. Contracts keep their initial margin, and the limits on margin hold."""
+    portfolio, orders, listed = facts.portfolio, facts.orders, facts.book.instruments
+    equity, holdings = portfolio.equity(), [facts.holding(k) for k in range(len(listed))]
+    sizes = [multiply(orders.most(k), portfolio.unit(k)) for k in range(len(listed))]
+    contracts = [(k, size) for k, size in enumerate(sizes) if size and listed[k].kind != "spot"]
+    if not contracts:
+        return min(portfolio.state.cash, equity)
+    free = available(portfolio.state.cash, holdings)
+    for held, size in zip(holdings, sizes, strict=True):  # an entry may fill before its cancel arrives
+        free = subtract(free, divide(subtract(size, magnitude(held.value)), held.instrument.leverage))
+    amounts = [free, equity]
+    for name, rate_of in (("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance)):
+        if most := facts.exact.get(name):
+            used = total(multiply(size, rate_of(listed[k])) for k, size in contracts)
+            amounts.append(subtract(equity, divide(multiply(used, HUNDRED), most)))
+    spare, at_risk = _cross_margin(facts, free, contracts)
+    return min(*amounts, subtract(spare, percent_of(at_risk, facts.exact.get("min_liquidation_distance_pct", ZERO))))
+
+
+def _cross_margin(facts: Facts, free: Decimal, sizes: Iterable[tuple[int, Decimal]]) -> tuple[Decimal, Decimal]:
+    """Return the margin above maintenance, and what a move of 100 % against the cross positions would take of it."""
+    spare, at_risk = free, ZERO
+    for k, size in sizes:
+        if facts.holding(k).is_cross:
+            instrument, side = facts.book.instruments[k], -1 if facts.orders.open_on(k, -1) else 1
+            spare = add(spare, multiply(size, subtract(_initial(instrument), _maintenance(instrument))))
+            at_risk = add(at_risk, multiply(size, _loss(instrument, side)))
+    return spare, at_risk
 
 
 def _initial(instrument: Instrument) -> Decimal:

@@ -25,7 +25,7 @@ class Checks:
         """Select the rows. Build another when the limits change."""
         self.facts, self._logs = facts, facts.limits.log_checks
         self._calendars = calendars(facts.book)
-        facts.features.keeps_quotes |= bool(facts.book.risk.collar_last_bps or facts.book.risk.collar_mid_bps)
+        facts.features.keeps_quotes = bool(facts.limits.collar_last_bps or facts.limits.collar_mid_bps)
         rows = [row for row in CHECKS if row.only is None or row.only(facts.book)]
         settings = asdict(facts.book.breakers) | asdict(facts.limits)
         rows = [row for row in rows if settings.get(row.setting, True) not in (None, (), {})]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -58,7 +59,7 @@ def test_a_lost_stop_halts_the_book_and_is_requested_again_at_each_resume() -> N
         assert position.trade_at(price) == []
         answers = position.command(BookResumed)
         stop = only(OrderRequested, answers)
-        assert (stop.role, stop.protects, stop.trigger_distance) == ("stop", position.entry.id, 10)
+        assert (stop.role, stop.protects, stop.trigger_distance) == ("stop", position.entry.id, Decimal(10))
     position.send(accepted(stop))
     assert position.trade_at(109) == ["stop 90", "entry 50"]
 
@@ -75,7 +76,7 @@ def test_a_confirmation_obeys_a_lowered_order_pct() -> None:
     asked = only(ConfirmationRequested, scene.send(proposal(1, "long", 100.0), rules(1, order_pct=2)))
     scene.restart()
     answers = scene.send(make_input(TradeConfirmed, 1, "book", operator="ann", confirmation=asked.id))
-    assert (asked.quantity, only(TradeApproved, answers).quantity) == (100, 20)
+    assert (asked.quantity, only(TradeApproved, answers).quantity) == (Decimal(100), Decimal(20))
 
 
 def test_a_collar_that_is_turned_on_reads_quotes() -> None:

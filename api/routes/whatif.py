@@ -39,7 +39,7 @@ class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False)
     """What to do differently. `GET` on the same path lists the choices. Whatever is left out stays as it was."""
 
     settings: dict[Word, bool | Whole | float | Word | None] = Field(
-        default={}, max_length=100, description="New values by path.", examples=[{"risk.order_pct": 5}]
+        default={}, max_length=500, description="New values by path.", examples=[{"risk.order_pct": 5}]
     )
     models: list[Word] | None = Field(default=None, max_length=32, description="All models that vote.")
     rule: Word | None = Field(default=None, description="Name of a rule. Its parameters go into `settings`.")

@@ -114,11 +114,14 @@ def _fields(record: type[msgspec.Struct]) -> tuple[inspect.Field, ...]:
     return cast("inspect.StructType", inspect.type_info(record)).fields
 
 
-def _value(field: inspect.Field) -> str:
+def _value(field: inspect.Field, parent: str = "$") -> str:
     """Return a field as an SQL expression over the event's JSON."""
-    kind = _bare(field.type)
+    kind, path = _bare(field.type), f"{parent}.{field.name}"
+    if isinstance(kind, inspect.StructType):
+        parts = ", ".join(f'"{part.name}" := {_value(part, path)}' for part in kind.fields)
+        return f"CASE WHEN json_type(event, '{path}') = 'OBJECT' THEN struct_pack({parts}) END"
     nested = isinstance(kind, (inspect.VarTupleType, inspect.DictType))
-    json_value = f"event {'->' if nested else '->>'} '$.{field.name}'"
+    json_value = f"event {'->' if nested else '->>'} '{path}'"
     if isinstance(kind, inspect.BytesType):
         return f"from_base64({json_value})"
     value = f"({json_value})" if _sql_type(kind) == "VARCHAR" else f"CAST({json_value} AS {_sql_type(kind)})"

@@ -135,7 +135,7 @@ def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, boo
         page.get_by_role("combobox", name=label).select_option(value)
     expect(card(page, "Accuracy")).to_contain_text(" ".join(scores["notes"]))
     row = card(page, "Accuracy").get_by_role("row", name=first["model"])
-    expect(row.get_by_role("cell").nth(4)).to_have_text(f"{first['accuracy']['predictions']:,}")
+    expect(row.get_by_role("cell").nth(6)).to_have_text(f"{first['accuracy']['predictions']:,}")
     row.get_by_role("link").click()
     expect(card(page, f"Calibration of {first['model']}")).to_contain_text("Brier score")
     with page.expect_download() as download:

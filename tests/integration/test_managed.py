@@ -19,6 +19,7 @@ from tests.agents.builders import BTC, TRADING_RULES, bar
 from tests.agents.scene import all_of
 from tests.cli.commands import quorum
 from tests.integration.session import Session
+from tests.integration.venues import NO_BACKLOG
 
 BOOK = {
     "name": "btc",
@@ -26,7 +27,13 @@ BOOK = {
     "features": {"ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
     "strategy": {"rule": "ema_cross", "stop_atr": 5},
     "exits": {"trail_atr": 5, "take_profits": [{"at_atr": 3, "close_pct": 25}], "add_every_atr": 1, "max_adds": 1},
-    "risk": {"max_order_delay_s": 600, "collar_last_bps": 200, "max_net_exposure_pct": 12, "min_cash_pct": 0},
+    "risk": {
+        "max_order_delay_s": 600,
+        "max_price_age_s": 3600,
+        "collar_last_bps": 200,
+        "max_net_exposure_pct": 12,
+        "min_cash_pct": 0,
+    },
     "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
     "rag": {},
     "venue": {"latency_ms": 5},
@@ -44,7 +51,7 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     path, run = tmp_path / "btc.yaml", tmp_path / "run"
     path.write_text(yaml.safe_dump(BOOK))
     book, minutes = load_book(path), iter(range(1, 100))
-    prelude = "from quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
+    prelude = f"{NO_BACKLOG}; from quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
     with closing(Session(kafka, tmp_path, prelude)) as session:
         session.books = [path]
         for role in ("sequencer", "executor"):

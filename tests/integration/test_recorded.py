@@ -140,7 +140,7 @@ BOOKS: dict[str, dict[str, Any]] = {
         "instruments": [{"id": BTC}, {"id": ETH, "lot_size": "0.001"}],
         "features": {"ema_fast": 120, "ema_slow": 480},
         "text": {"keys": [BTC]},
-        "risk": {"order_pct": 10.0, "max_order_delay_s": 600, "confirm_above_notional": 4_000.0},
+        "risk": {"order_pct": 10.0, "max_order_delay_s": 600, "confirm_above_notional": 2_000.0},
         "breakers": {"flash_move_pct": 1.0, "cooldown_min": 60},
         "venue": {"latency_ms": 5, "max_volume_pct": 10.0},
     },

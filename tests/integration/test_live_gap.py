@@ -24,6 +24,7 @@ from quorum.streams.lake.export import export
 from tests.cli.commands import quorum
 from tests.experiments.gap.planted import command
 from tests.integration.session import Session
+from tests.integration.venues import NO_BACKLOG
 from tests.replay.archives import BTC, Row, archive, trade
 
 BOOK = f"""
@@ -34,7 +35,10 @@ strategy: {{mode: advisory}}
 risk: {{max_order_delay_s: 600}}
 venue: {{latency_ms: 5, taker_bps: 2, slippage_bps: 1}}
 """
-WORSE_VENUE = """
+WORSE_VENUE = f"""
+from quorum.agents.rules.kernels import interpret
+interpret()  # compiling would stall the executor, an effect that was not planted
+{NO_BACKLOG}
 from msgspec.structs import replace
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.streams.paper import account
@@ -69,7 +73,7 @@ def test_each_planted_effect_shows_in_its_own_part(kafka: Kafka, tmp_path: Path)
         session.wait_for_clocks(book := load_book(path))
         feeding = feed(session)
         ticks = list(islice(feeding, 2))
-        session.wait_until_processed(book)  # the desk may have to compile its kernels
+        session.wait_until_processed(book)
         ticks += feeding
         session.wait_until_settled(book)
     finally:

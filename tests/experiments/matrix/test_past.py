@@ -45,4 +45,4 @@ def test_indicators_continue_from_the_rows_before_the_start(tmp_path: Path, code
         list(desk.apply_frame(frame, 1))
         own = predictor.features.advance(frame)[-1, -1] if predictor else desk.rule and desk.rule.ahead.settled()
         states.append((desk.features.state.rows, own))
-    np.testing.assert_equal(*states)
+    np.testing.assert_equal(states[0], states[1])

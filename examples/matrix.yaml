@@ -8,7 +8,7 @@ models:                                         # panels of voters, each as the 
 parameters:                                     # a list, or "FROM:TO:STEP"
   strategy.stop_atr: [5, 10]
 periods:
-  - {from: 2024-01-01, to: 2024-01-07}
+  - {from: "2024-01-01", to: "2024-01-07"}
 seeds: 2                                        # draws of slippage, latency and stop fills; the first is the book's own
 samples: 1                                      # how often language models are asked each question
 rank_by: total_return_pct                       # sharpe, the default, needs five days or more to train on

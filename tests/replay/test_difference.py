@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -111,7 +112,8 @@ def test_a_planted_setting_shows_where_it_first_acts(
 
 def first_unequal_line(a: Path, b: Path) -> int:
     """Return the time of the earliest line that only one log has. It needs no alignment, so it checks ours."""
-    one, other = ({line for file in x.glob("log/*.jsonl") for line in file.read_bytes().splitlines()} for x in (a, b))
+    logs = (b"".join(file.read_bytes() for file in x.glob("log/*.jsonl")) for x in (a, b))
+    one, other = (set(re.sub(rb',"checks":\[.*?\]', b"", log).splitlines()) for log in logs)  # they quote the limits
     return min(int(msgspec.json.decode(line)["observed_at"]) for line in one ^ other if b"ClockTicked" not in line)
 
 

@@ -200,5 +200,5 @@ def test_a_report_with_a_ledger_is_still_audited(tmp_path: Path) -> None:
 def test_the_conclusion_warns_of_few_trades_and_of_hindsight(ledger: VoterLedger, tmp_path: Path) -> None:
     assert ledger.caveats == ("coin added or removed fewer than 30 trades, so its share may be luck.",)
     hosted = {"kind": "openai", "model_id": "m", "usd_per_million_prompt_tokens": 1, "usd_per_million_reply_tokens": 1}
-    conclusion = next(ledger_of(planted_run(tmp_path, {"consensus.agree": 3, "models.copy": hosted})).notes())
+    conclusion = next(ledger_of(planted_run(tmp_path, {"on_unrecorded": "fallback", "models.copy": hosted})).notes())
     assert re.search("closed only .* of the 30 trades.*may remember this period", conclusion)

@@ -22,7 +22,7 @@ def luck(
     ] = 0,
     as_json: Annotated[bool, typer.Option("--json", help="Print the verdict and its figures as JSON.")] = False,
 ) -> None:
-    """Say whether a result is luck or skill.
+    """Judge whether a result is luck or skill.
 
     The more backtests you make on the same data, the better the best one looks. Quorum logs its own, and judges a
     run, or the first row of a sweep or an experiment, against what so many tries would find by chance. What holding

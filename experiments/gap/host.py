@@ -121,7 +121,7 @@ class Host:
             self._process(heappop(self._pending)[3])
 
     def _start_clock(self) -> None:
-        """Tell a new desk the time, unless the session's clock will."""
+        """Send a new desk the time, unless the session's clock will."""
         if self._step < Step.INPUT_DELAYS:
             self._tick()
 

@@ -121,7 +121,7 @@ def preview_of(plan: Plan) -> Preview:
 
 
 def _likely_candidates(plan: Plan) -> Iterator[Candidate]:
-    """Yield the candidates. A search that is told no scores has its true first batch, and draws the rest at random."""
+    """Yield the candidates. A search without scores has its true first batch, and draws the rest at random."""
     if plan.matrix.search is None:
         yield from plan.candidates()
         return

@@ -1,6 +1,6 @@
 """Proposes parameters with Optuna's ask-and-tell interface.
 
-Batches have a fixed size, and scores are told in the order of asking. So the proposals depend only on the seed and the
+Batches have a fixed size, and scores arrive in the order of asking. So the proposals depend only on the seed and the
 scores, not on the number of workers, and a resumed search retraces its steps from the stored rows.
 """
 
@@ -21,7 +21,7 @@ DIGITS = 4
 
 
 class Study:
-    """One search. It knows nothing but the scores that it is told."""
+    """One search. It knows nothing but the scores that it receives."""
 
     def __init__(self, search: Search, base: Candidate) -> None:
         """Search the parameters to add to `base`."""

@@ -11,7 +11,7 @@ from quorum.schemas.base import NS_PER_MIN
 
 
 def fill_memory(desk: Desk, count: int, now: int) -> None:
-    """Give a desk one random trade for each of the last `count` minutes. They compress worse than real ones."""
+    """Add one random trade for each of the last `count` minutes. They compress worse than real ones."""
     random, facts = np.random.default_rng(1), np.zeros(count, FACTS)
     vectors = random.normal(0, 12, (count, DIMENSIONS)).astype(np.int8)
     vectors[:, 0] = LIMIT

@@ -88,7 +88,7 @@ def off_lot(order: OrderRequested) -> Event:
 
 
 def as_real(event: Event) -> Event:
-    """Give a report the venue's own id."""
+    """Return a report with the venue's own id."""
     return replace(event, id=f"venue/{event.id}") if isinstance(event, OrderAnswer) else event
 
 

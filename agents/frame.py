@@ -52,9 +52,9 @@ class Frame:
     instruments: ids that `instrument` indexes, in the book's order.
     kind, instrument, number, occurred_at, observed_at: int64[n]. `number` is the source's own number of the event
     (trade id, update id, or a bar's opening time in ns). The event's id is derived from it.
-    values: float64[n, 6], C-contiguous, see WIDTH.
+    values: float64[n, 6], see WIDTH.
     ids: for each row, the id if its producer assigned one, else empty; `()` if all ids are derived.
-    columns: the arrays above, in the order that the kernels expect.
+    columns: the arrays above, in the order that the kernels expect. The scan relies on all being C-contiguous.
     """
 
     __slots__ = (
@@ -80,14 +80,14 @@ class Frame:
         values: Floats,
         ids: tuple[str, ...] = (),
     ) -> None:
-        """Take the columns as they are. They must already be validated and in journal order."""
+        """Take valid columns in journal order. A column is copied only if it has another type or layout."""
         self.instruments = instruments
-        self.kind = kind
-        self.instrument = instrument
-        self.number = number
-        self.occurred_at = occurred_at
-        self.observed_at = observed_at
-        self.values = values
+        self.kind = kind = np.ascontiguousarray(kind, np.int64)
+        self.instrument = instrument = np.ascontiguousarray(instrument, np.int64)
+        self.number = number = np.ascontiguousarray(number, np.int64)
+        self.occurred_at = occurred_at = np.ascontiguousarray(occurred_at, np.int64)
+        self.observed_at = observed_at = np.ascontiguousarray(observed_at, np.int64)
+        self.values = values = np.ascontiguousarray(values, np.float64)
         self.ids = ids
         self.columns = Columns(kind, instrument, number, occurred_at, observed_at, values)
 

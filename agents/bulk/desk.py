@@ -26,7 +26,6 @@ from quorum.agents.bulk.layout import (
     NoteBuffer,
     Notes,
     Record,
-    Timers,
     Watch,
 )
 from quorum.agents.bulk.reach import Reach
@@ -38,6 +37,7 @@ from quorum.agents.orders import Orders
 from quorum.agents.outcomes.agent import Outcomes
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
+from quorum.agents.rules.kernels import Specialized
 from quorum.agents.rules.records import RULE_ANSWERS, WATCH_TRIPS, Shown
 from quorum.agents.rules.seen import SeenEntries, SeenFills, SkippedSpan
 from quorum.agents.strategy import Strategy
@@ -133,6 +133,7 @@ class BulkDesk(ABC):
         asked = self.analysts.state
         until, ttl = strategy.state.until, strategy.bias_ttl
         self._record = Record(*self._answers, asked.asked_at, asked.asked_price, until, ttl)
+        self._scan_rows, self._apply_row = Specialized(scan), Specialized(apply_one_row)
         self._timed_states = tuple(agent.state for agent in self._timed)
 
     # Market data, in frames
@@ -166,16 +167,16 @@ class BulkDesk(ABC):
             self.asked = int(np.searchsorted(answers.asks[:, 0], ask_at))
         if self._has_market_handlers:
             watch = self._every_row
-        timers = Timers(mark_at, self.portfolio.every, day_at, ask_at, self.analysts.every)
-        book, questions = (self._arrays, self.portfolio.cash_float), (self.asked, self._record)
+        timers = mark_at, self.portfolio.every, day_at, ask_at, self.analysts.every
         rule = self.rule if self.rule and not self.rule.state.has_failed else None
         answered = rule.next_row(frame, lo) if rule else hi
         if self.exits and self.exits.state.positions:
             answered = min(answered, self._reach.next_row(frame, lo, self.exits.state.levels))
         if self.market_watch:
             answered = self.market_watch.next_row(frame, lo, min(hi, answered))
-        stop, noted, self.tick_is_due = scan(
-            frame.columns, *book, watch, (lo, hi, until, answered), timers, *questions, self._room
+        cash, span = self.portfolio.cash_float, (lo, hi, until, answered)
+        stop, noted, self.tick_is_due = self._scan_rows.call(
+            frame.columns, self._arrays, cash, watch, span, timers, self.asked, self._record, self._room
         )
         self.features.name_last(frame, lo, stop)
         if self.outcomes.is_detailed:
@@ -248,7 +249,7 @@ class BulkDesk(ABC):
         self.features.name_last(frame, row, row + 1)
         if self.outcomes.is_detailed:
             self.outcomes.pass_rows(frame, row, row + 1)
-        bits, equity = apply_one_row(frame.columns, self._arrays, self.portfolio.cash_float, row)
+        bits, equity = self._apply_row.call(frame.columns, self._arrays, self.portfolio.cash_float, row)
         if self.rule and not self.rule.state.has_failed:
             bits |= RULE_ANSWERS if self.rule.next_row(frame, row) == row else 0
             self.rule.ahead.advance(row + 1)

@@ -45,19 +45,6 @@ class Arrays(NamedTuple):
     """Portfolio: units held, times the multiplier."""
 
 
-class Timers(NamedTuple):
-    """Clock ticks that a scan handles itself."""
-
-    mark_at: int
-    """Time of the next equity mark."""
-    mark_every: int
-    day_at: int
-    """Start of the next day; NEVER if a breaker has to be reset then."""
-    ask_at: int
-    """Time of the next scheduled questions; NEVER if no recorded answers are applied."""
-    ask_every: int
-
-
 class Bounds(NamedTuple):
     """Prices at which a working order may trade, once the buyer's (seller's) price reaches or passes them."""
 

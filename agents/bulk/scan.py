@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from quorum.agents.agent import NEVER
-from quorum.agents.bulk.layout import ASKED, MARKED, Arrays, NoteBuffer, Record, Timers, Watch, bounds_of, store_seen
+from quorum.agents.bulk.layout import ASKED, MARKED, Arrays, NoteBuffer, Record, Watch, bounds_of, store_seen
 from quorum.agents.bulk.recorded import apply_answers
 from quorum.agents.bulk.touch import touches
 from quorum.agents.frame import Columns, Floats, Ints
 from quorum.agents.rules.crossing import decide
 from quorum.agents.rules.indicators import step
-from quorum.agents.rules.kernels import inlined, kernel
+from quorum.agents.rules.kernels import in_place, inlined
 from quorum.agents.rules.limits import equity_with, is_later, is_limited, is_whole, trips, trips_by_move
 from quorum.agents.rules.records import (
     DAY_START,
@@ -74,7 +74,7 @@ def store_equity(prices: Floats, marks: Floats, k: int, price: float, peak: floa
         prices[k], marks[PEAK] = price, peak
 
 
-@kernel
+@in_place
 def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
     """Apply row `i`, quiet or not. Return the bits of what it leads to, and the equity that was checked."""
     kind, instrument, number, occurred_at, observed_at, values = frame
@@ -131,9 +131,9 @@ def note(notes: NoteBuffer, n: int, row: int, tick: int, bits: int, asked: int, 
     """Note a clock tick before a row."""
     ticks = notes.ticks
     ticks[n, 0], ticks[n, 1], ticks[n, 2], ticks[n, 3] = row, tick, bits, asked
-    notes.prices[n], notes.seen_at[n] = state.rows[:, PRICE], state.seen[:, SEEN_AT]
-    if bits & ASKED:
-        for k in range(len(state.rows)):
+    for k in range(len(state.rows)):
+        notes.prices[n, k], notes.seen_at[n, k] = state.rows[k, PRICE], state.seen[k, SEEN_AT]
+        if bits & ASKED:
             notes.regimes[n, k] = regime_index(state.rows, k)
 
 
@@ -143,21 +143,32 @@ def begin_day(state: Arrays, cash: float) -> None:
     state.marks[DAY_START] = equity_with(0, state.prices[0], state.prices, state.exposures, cash)
 
 
-@kernel
+@inlined
+def earliest(times: Ints) -> int:
+    """Return the earliest of these times."""
+    first = NEVER
+    for k in range(len(times)):
+        first = min(first, times[k])
+    return first
+
+
+@in_place
 def scan(
     frame: Columns,
     state: Arrays,
     cash: float,
     watch: Watch,
     span: tuple[int, int, int, int],
-    timers: Timers,
+    timers: tuple[int, int, int, int, int],
     asked: int,
     record: Record,
     notes: NoteBuffer,
 ) -> tuple[int, int, bool]:
     """Apply the rows of a span while they are quiet.
 
-    The span is its first row, its end row, its end time, and the next row that the book's own rule answers.
+    The span is its first row, its end row, its end time, and the next row that the book's own rule answers. The timers
+    are the time and the interval of the next equity mark; the start of the next day, or NEVER if a breaker has to be
+    reset then; and the time and the interval of the next questions, or NEVER if no recorded answers are applied.
 
     Returns the index of the first row that was not applied, or the end row; the number of clock ticks noted; and
     whether a tick that the scan cannot handle is due before that row.
@@ -169,7 +180,7 @@ def scan(
     (lo, hi, until, answered), (mark_at, mark_every, day_at, ask_at, ask_every) = span, timers
     observed_at, lapses = frame.observed_at, record.lapses
     i, noted, is_due = lo, 0, False
-    lapse_at = lapses.min() if ask_at < NEVER else NEVER
+    lapse_at = earliest(lapses) if ask_at < NEVER else NEVER
     while i < hi and observed_at[i] < until:
         tick = min(mark_at, ask_at)  # a day begins at a mark
         if lapse_at <= tick and lapse_at < observed_at[i]:
@@ -193,7 +204,7 @@ def scan(
             if after < 0:
                 is_due = True
                 break
-            asked, ask_at, lapse_at = after, ask_at + ask_every, lapses.min()
+            asked, ask_at, lapse_at = after, ask_at + ask_every, earliest(lapses)
         if day_at == tick:
             begin_day(state, cash)
             day_at += NS_PER_DAY

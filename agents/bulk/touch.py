@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorum.agents.bulk.layout import Bounds, bounds_of
 from quorum.agents.frame import BAR, QUOTE, Floats, Ints
-from quorum.agents.rules.kernels import inlined, kernel
+from quorum.agents.rules.kernels import in_place, inlined
 
 
 @inlined
@@ -29,7 +29,7 @@ def touches(kind: int, occurred_at: int, values: Floats, i: int, wake_at: int, b
     )
 
 
-@kernel
+@in_place
 def first_touch(
     kind: Ints,
     instrument: Ints,

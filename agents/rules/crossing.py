@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.kernels import inlined, kernel
+from quorum.agents.rules.kernels import in_place, inlined
 from quorum.agents.rules.records import (
     ADVISORY,
     EMA_CROSS,
@@ -117,7 +117,7 @@ def voted(bias: int, strong: int, signal: Signal, rules: Rules) -> Signal:
     )
 
 
-@kernel
+@in_place
 def called_for(k: int, rows: Floats, signals: Ints, heading: Ints, rules: Ints) -> tuple[int, int, int]:
     """Return the direction of an instrument's rule, the side that the book is on, and the side to propose."""
     c, r, signal = row_of(rows, k).closed, rules_of(rules), signal_of(signals, k)
@@ -125,14 +125,14 @@ def called_for(k: int, rows: Floats, signals: Ints, heading: Ints, rules: Ints) 
     return cross, at, proposed(cross, at, c.bars, signal.spent, signal, r)
 
 
-@kernel
+@in_place
 def would_keep(k: int, side: int, rows: Floats, signals: Ints, rules: Ints) -> bool:
     """Return whether rule and vote would leave a position on this side open."""
     c, r, signal = row_of(rows, k).closed, rules_of(rules), signal_of(signals, k)
     return target_of(rule_side(c.bars, c.ema_fast, c.ema_slow, signal, r), side, signal, r) == side
 
 
-@kernel
+@in_place
 def apply_vote(k: int, bias: int, strong: int, signals: Ints, rules: Ints) -> None:
     """Apply a vote to an instrument's signal."""
     store_vote(signals, k, voted(bias, strong, signal_of(signals, k), rules_of(rules)))

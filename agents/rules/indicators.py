@@ -96,13 +96,22 @@ def step_part(row: Row, bucket: float, is_last: bool, prices: tuple[float, float
 
 
 @inlined
+def bucket_of(at: int, interval_ns: int, last: float) -> float:
+    """Return `at // interval_ns`. That is mostly `last` or the next, and comparing is cheaper than dividing."""
+    since = at - int(last) * interval_ns
+    if 0 <= since < 2 * interval_ns:
+        return last if since < interval_ns else last + 1.0
+    return float(at // interval_ns)
+
+
+@inlined
 def step_bar(row: Row, number: int, high: float, low: float, close: float, length_ns: int, settings: Settings) -> Row:
     """Apply a bar. One of the book's own length updates the indicators. So do shorter ones, if nothing better does.
 
     Any other bar only updates the price. Duplicate and late bars are ignored.
     """
     interval_ns, g = int(settings.interval_ns), row.forming
-    bucket = float(number // interval_ns)
+    bucket = bucket_of(number, interval_ns, g.bucket)
     if length_ns != interval_ns:
         if g.feed > FROM_SHORTER_BARS or interval_ns % length_ns:
             return Row(close, 0.0, row.closed, g)
@@ -125,7 +134,7 @@ def step_price(row: Row, price: float, feed: float, occurred_at: int, settings: 
     if g.feed > feed:
         return Row(price, 0.0, row.closed, g)
     last = g.bucket if g.feed == feed else -1.0
-    bucket = float(occurred_at // int(settings.interval_ns))
+    bucket = bucket_of(occurred_at, int(settings.interval_ns), g.bucket)
     if last >= 0.0 and bucket <= last:
         return Row(price, 0.0, row.closed, Forming(feed, last, g.open, max(g.high, price), min(g.low, price)))
     forming = Forming(feed, bucket, price, price, price)

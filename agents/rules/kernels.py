@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from hashlib import blake2b
-from typing import ParamSpec, TypeVar, cast
+from typing import Any, Generic, ParamSpec, TypeVar, cast
 
 import numba
 
@@ -25,9 +25,18 @@ def kernel(rule: Callable[P, R]) -> Callable[P, R]:
 
     Numba's cache only checks the kernel's own file, so the kernel's name includes a digest of the rules that it calls.
     """
+    return _compiled(rule)
+
+
+def in_place(rule: Callable[P, R]) -> Callable[P, R]:
+    """Compile a kernel that creates no array. It counts no references to arrays, which costs more than most rules."""
+    return _compiled(rule, _nrt=False)
+
+
+def _compiled(rule: Callable[P, R], **options: Any) -> Callable[P, R]:  # noqa: ANN401 # as numba takes them
     digest = _digest(rule)
     rule.__qualname__ = f"{rule.__name__}_{digest}"
-    made = cast("Callable[P, R]", numba.njit(cache=True, error_model="numpy", fastmath=False)(rule))
+    made = cast("Callable[P, R]", numba.njit(cache=True, error_model="numpy", fastmath=False, **options)(rule))
     _digests[made] = digest
     return made
 
@@ -41,6 +50,22 @@ def inlined(rule: Callable[P, R]) -> Callable[P, R]:
     made = cast("Callable[P, R]", compiled(rule))
     _digests[made] = _digest(rule)
     return made
+
+
+class Specialized(Generic[P, R]):
+    """A kernel for the types of the arguments of its first `call`. Later calls must pass the same types.
+
+    Numba works out the type of every argument at every call. For records of arrays, that is 90 % of a short call.
+    """
+
+    def __init__(self, rule: Callable[P, R]) -> None:
+        """Take a kernel. Nothing is compiled before the first call."""
+        self._rule: Any = rule
+        self.call: Callable[P, R] = self._first_call if hasattr(rule, "compile") else rule
+
+    def _first_call(self, *arguments: P.args, **named: P.kwargs) -> R:
+        self.call = self._rule.compile(tuple(map(numba.typeof, arguments)))
+        return self.call(*arguments, **named)
 
 
 def interpret() -> None:

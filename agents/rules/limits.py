@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.kernels import inlined, kernel
+from quorum.agents.rules.kernels import in_place, inlined
 from quorum.agents.rules.records import DAILY_LOSS, DRAWDOWN, FLASH_MOVE, Limits, Row, Terms
 
 
@@ -78,7 +78,7 @@ def is_limited(limits: Limits) -> bool:
     return limits.drawdown < inf or limits.daily_loss < inf or limits.move < inf
 
 
-@kernel
+@in_place
 def equity_of(prices: Floats, exposures: Floats, cash: float) -> float:
     """Return the book's equity."""
     return equity_with(0, prices[0], prices, exposures, cash)

@@ -16,7 +16,7 @@ import numpy as np
 
 from quorum.agents.bulk.layout import Bounds
 from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
-from quorum.agents.rules.kernels import kernel
+from quorum.agents.rules.kernels import in_place
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side
 
 Liquidity = Literal["maker", "taker"]
@@ -276,7 +276,7 @@ def empty_seen(count: int) -> Seen:
     return Seen(source, np.zeros(count, np.float64), last_at, next_at)
 
 
-@kernel
+@in_place
 def see(
     kind: Ints,
     instrument: Ints,

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import sys
+from typing import Any
 
+import numpy as np
 import pytest
 
-from quorum.agents.rules.kernels import inlined, kernel
+from quorum.agents.frame import Floats, Frame
+from quorum.agents.rules.indicators import bucket_of
+from quorum.agents.rules.kernels import Specialized, in_place, inlined, kernel
 
 STEP = 1.0
 
@@ -34,3 +38,21 @@ def _named(step: float, monkeypatch: pytest.MonkeyPatch) -> str:
 def test_a_changed_rule_changes_the_name_of_its_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
     once, again, other = (_named(step, monkeypatch) for step in (1.0, 1.0, 2.0))
     assert once == again != other
+
+
+@in_place
+def _second(values: Floats) -> float:
+    return float(values[1, 0])
+
+
+def test_a_specialized_kernel_reads_a_frame_that_was_built_from_any_arrays() -> None:
+    times, second = np.arange(2), Specialized(_second)
+    whole = np.arange(24.0).reshape(4, 6)
+    layouts: list[Any] = [whole[:2], whole[::2], np.asfortranarray(whole[:2]), whole[:2].astype(np.int64)]
+    for values in layouts:
+        frame = Frame(("BTC",), times, times, times, times, times, values)
+        assert second.call(frame.values) == values[1, 0]
+
+
+def test_the_bucket_does_not_depend_on_the_last_one() -> None:
+    assert all(bucket_of(at, 7, float(last)) == at // 7 for at in range(50) for last in range(-1, 9))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 from confluent_kafka import KafkaError as ClientError
@@ -36,21 +37,21 @@ _CAUSES: tuple[tuple[re.Pattern[str], str], ...] = (
 
 
 class AdminConnection:
-    """An admin client that remembers its connection errors."""
+    """An admin client that remembers its connection errors.
+
+    The client must not be part of a reference cycle. The garbage collector would destroy it in whichever thread
+    happens to run, and librdkafka aborts the process if that is the client's own.
+    """
 
     def __init__(self, kafka: Kafka) -> None:
         """Create the client. Raises KafkaError if the settings contradict each other."""
         self._kafka = kafka
         self._errors: list[str] = []
-        settings: dict[str, Any] = {"log_level": 0, "error_cb": self._on_error}
+        settings: dict[str, Any] = {"log_level": 0, "error_cb": partial(_remember, self._errors)}
         try:
             self.admin = AdminClient(kafka.client() | settings)
         except KafkaException as error:
             raise KafkaError(f"invalid Kafka settings: {error.args[0].str()}") from None
-
-    def _on_error(self, error: ClientError) -> None:
-        if error.code() != ClientError._ALL_BROKERS_DOWN:  # noqa: SLF001 - the binding's own name for it
-            self._errors.append(error.str())
 
     def refusal(self) -> str:
         """Return what the cluster refuses and which setting to correct; empty if it has refused nothing."""
@@ -76,3 +77,8 @@ class AdminConnection:
         """Return the first connection error, which explains more than the final one."""
         self.admin.poll(0)
         return self._errors[0] if self._errors else ""
+
+
+def _remember(errors: list[str], error: ClientError) -> None:
+    if error.code() != ClientError._ALL_BROKERS_DOWN:  # noqa: SLF001 - the binding's own name for it
+        errors.append(error.str())

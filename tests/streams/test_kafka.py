@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import re
+import weakref
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,6 +20,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from, partition_of
+from quorum.streams.kafka.unreachable import AdminConnection
 from tests.cli.commands import quorum
 
 SECRET = "hunter2-Zq9"
@@ -168,3 +171,12 @@ def test_the_partition_of_a_book_never_changes(book: str, partition: int) -> Non
 @given(st.text())
 def test_every_book_name_has_a_valid_partition(book: str) -> None:
     assert 0 <= partition_of(book) < PARTITIONS
+
+
+def test_an_admin_client_ends_with_its_last_use_and_not_in_the_garbage_collector() -> None:
+    gc.disable()
+    try:
+        client = weakref.ref(AdminConnection(Kafka(bootstrap=f"127.0.0.1:{free_port()}")).admin)
+        assert client() is None
+    finally:
+        gc.enable()

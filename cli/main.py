@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import errno
+import faulthandler
 import gc
 import os
 import sys
@@ -109,10 +110,12 @@ EXTRAS = {
 }
 """Module to the extra that installs it."""
 _UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+_STDERR = 2
 
 
 def run() -> None:
     """Run the command line; a user's mistake prints one sentence, not a traceback."""
+    faulthandler.enable(_STDERR)  # a crash in native code would otherwise leave no trace
     guard_output()
     atexit.register(_freeze_collector)
     try:

@@ -44,6 +44,8 @@ QUIET_S = 1.5
 """Seconds without new orders and answers that count as the end: the next clock entry may cause some."""
 ROOT = Path(__file__).parents[2]
 ARCHIVE = ROOT / "examples" / "archive"
+LOG_TAIL_CHARS = 40_000
+"""Enough for the stacks of all threads of a worker."""
 DUMP_ON_SIGNAL = "import faulthandler, signal; faulthandler.register(signal.SIGUSR1)"
 
 
@@ -112,6 +114,8 @@ class Session:
         self._producer = Producer(kafka.producer(queue_buffering_max_messages=1_000_000))
         self._workers: list[subprocess.Popen[bytes]] = []
         self._logs: dict[int, Path] = {}
+        self._ended: set[subprocess.Popen[bytes]] = set()
+        """Workers that the test has killed or stopped."""
 
     def kafka_of(self, *arguments: str) -> Kafka:
         """Return the Kafka settings for `quorum ARGUMENTS`."""
@@ -145,7 +149,7 @@ class Session:
 
     def kill(self, worker: subprocess.Popen[bytes]) -> None:
         """Kill a worker without warning, as a power cut would."""
-        worker.send_signal(signal.SIGKILL)
+        self._end(worker, signal.SIGKILL)
         worker.wait()
 
     def stop(self, *workers: subprocess.Popen[bytes]) -> None:
@@ -154,9 +158,14 @@ class Session:
             "the workers have started", lambda: all(self._logs[worker.pid].stat().st_size for worker in workers)
         )
         for worker in workers:
-            worker.terminate()
+            self._end(worker, signal.SIGTERM)
         for worker in workers:
             assert worker.wait(PATIENCE_S) == 0
+
+    def _end(self, worker: subprocess.Popen[bytes], how: signal.Signals) -> None:
+        if worker.poll() is None:
+            self._ended.add(worker)
+            worker.send_signal(how)
 
     def close(self) -> None:
         """Kill the workers that are still running."""
@@ -205,12 +214,24 @@ class Session:
         assert is_reached(done, timeout_s), f"{what}: not within {timeout_s:g} s\n{self._log_tails()}"
 
     def _log_tails(self) -> str:
-        """Return the ends of the workers' logs, with the stack of every thread of the workers that still run."""
+        """Return the ends of the workers' logs, with their exit codes or, if they still run, their stacks."""
         for worker in self._workers:
             if worker.poll() is None:
                 worker.send_signal(signal.SIGUSR1)
         time.sleep(1.0)
-        return "\n".join(f"== {path.name}\n{path.read_text()[-12_000:]}" for path in sorted(self.folder.glob("*.log")))
+        states = {self._logs[worker.pid]: self._state(worker) for worker in self._workers}
+        return "\n".join(
+            f"== {path.name} {states.get(path, '')}\n{path.read_text()[-LOG_TAIL_CHARS:]}"
+            for path in sorted(self.folder.glob("*.log"))
+        )
+
+    def _state(self, worker: subprocess.Popen[bytes]) -> str:
+        code = worker.poll()
+        if code is None:
+            return "(running)"
+        if worker in self._ended:
+            return f"(ended by the test, exit code {code})"
+        return f"(ENDED BY ITSELF, exit code {code}{f': {signal.strsignal(-code)}' if code < 0 else ''})"
 
     def wait_for_clocks(self, *books: Book) -> None:
         """Wait until the books have started and their clocks run: earlier events would count as a backlog."""

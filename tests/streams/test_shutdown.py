@@ -62,3 +62,13 @@ with shutdown.stop_on_signal() as stopping:
         [sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, timeout=PATIENCE_S, check=False
     )
     assert (ended.returncode, ended.stdout) == (FORCED, "asked\n")
+
+
+def test_a_crash_in_native_code_leaves_a_stack() -> None:
+    program = "import ctypes; from quorum.cli import main; main.app = lambda: ctypes.string_at(0); main.run()"
+    ended = subprocess.run(
+        [sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, timeout=PATIENCE_S, check=False
+    )
+    assert ended.returncode == -signal.SIGSEGV
+    assert "Segmentation fault" in ended.stderr
+    assert "in string_at" in ended.stderr

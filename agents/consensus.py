@@ -92,8 +92,8 @@ class Consensus(Agent[ConsensusState]):
         """Return handlers for questions, verdicts and the clock, and for outcomes if votes depend on them."""
         handlers: dict[type[Event], Handler] = {
             VerdictRequested: self.on_verdict_requested,
-            VerdictGiven: self.on_verdict_given,
-            VerdictFailed: self.on_verdict_failed,
+            VerdictGiven: self.on_answer,
+            VerdictFailed: self.on_answer,
             ClockTicked: self.on_clock_ticked,
         }
         if self.book.consensus.learns:
@@ -143,15 +143,8 @@ class Consensus(Agent[ConsensusState]):
         self.state.screening.pop(event.question, None)
         return ()
 
-    def on_verdict_given(self, event: VerdictGiven) -> Iterable[Event]:
-        """Count a vote."""
-        return self._on_answer(event)
-
-    def on_verdict_failed(self, event: VerdictFailed) -> Iterable[Event]:
-        """Record that a model gave no usable answer."""
-        return self._on_answer(event)
-
-    def _on_answer(self, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
+    def on_answer(self, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
+        """Count a vote, or record that a model gave no usable answer."""
         if event.model == self._screen and event.question in self.state.screening:
             self.state.screening[event.question] = event
             return ()
@@ -181,7 +174,7 @@ class Consensus(Agent[ConsensusState]):
                 weight=weight,
                 ignored=ignored if action != "HOLD" else "",
             )
-            question.verdicts[event.model] = replace(event, **levels)
+            question.verdicts[event.model] = replace(event, **levels) if levels else event
 
     def _confidence(self, event: VerdictGiven) -> float:
         """Return a verdict's confidence, calibrated if the book asks for it. HOLD predicts nothing to calibrate by."""
@@ -212,25 +205,27 @@ class Consensus(Agent[ConsensusState]):
         self, cause: Event, question_id: str, question: OpenQuestion, *, time_is_up: bool = False
     ) -> Sequence[Event]:
         """Close the question and return its result as soon as the result is certain."""
-        sides = [vote for vote in question.votes.values() if takes_side(vote)]
-        waiting = [] if time_is_up else [model for model in question.models if model not in question.votes]
-        result: Sequence[Event]
-        agreeing = [[vote.model for vote in sides if vote.action == action] for action in ACTIONS]
-        for action, models in zip(ACTIONS, agreeing, strict=True):
-            if self._suffice(question, models):
-                result = (self._reached(cause, question_id, question, action),)
-                break
-        else:
-            taken = [vote.model for vote in sides]
-            fallback = question.votes.get(self.book.consensus.fallback)
-            if not self._suffice(question, taken + waiting) and fallback is not None and takes_side(fallback):
-                result = (self._reached(cause, question_id, question, fallback.action, only=fallback.model),)
-            elif waiting:
-                return ()
-            else:
-                result = self._failed(cause, question_id, question, answered=self._suffice(question, taken))
-        self._close(question_id, question)
+        result = self._result(cause, question_id, question, time_is_up=time_is_up)
+        if result:
+            self._close(question_id, question)
         return result
+
+    def _result(self, cause: Event, question_id: str, question: OpenQuestion, *, time_is_up: bool) -> Sequence[Event]:
+        """Return the agreed action, else the fallback model's, else the failure; nothing while more answers matter."""
+        taken: list[str] = []
+        agreeing: dict[Action, list[str]] = {}
+        for vote in question.votes.values():
+            if takes_side(vote):
+                taken.append(vote.model)
+                agreeing.setdefault(vote.action, []).append(vote.model)
+        for action in ACTIONS:
+            if action in agreeing and self._suffice(question, agreeing[action]):
+                return (self._reached(cause, question_id, question, action),)
+        waiting = [] if time_is_up else [model for model in question.models if model not in question.votes]
+        fallback = self.book.consensus.fallback
+        if fallback in taken and not self._suffice(question, taken + waiting):
+            return (self._reached(cause, question_id, question, question.votes[fallback].action, only=fallback),)
+        return () if waiting else self._failed(cause, question_id, question, answered=self._suffice(question, taken))
 
     def _suffice(self, question: OpenQuestion, models: Sequence[str]) -> bool:
         """Return whether these models carry a vote if they agree: by number, or by weight if votes are weighted."""

@@ -76,8 +76,8 @@ class Engine:
     ) -> None:
         """Connect the parts without running anything.
 
-        With `recorded_answers`, a question that is identical to a recorded one is answered without emitting events. Use
-        it only if the log contains neither questions nor outcomes; the rest of the log is the same either way.
+        With `recorded_answers`, a question that is identical to a recorded one is answered in the scan, without
+        dispatching its events. The log is the same either way.
         """
         self.desk, self.exchange, self.gateway, self.log = desk, exchange, gateway, log
         self.seq = 0
@@ -187,35 +187,36 @@ class Engine:
             seqs.append(before + row)
             before += 1 + per_ask * (end - behind)
             behind = end
-        self._log_marks(seqs)
+        marks = self._mark(seqs)
         last = ticks[-1].row
         self._count(frame, lo, last)
         self.seq, self.now = before + last - 1, ticks[-1].at
         if self._recorded_answers is not None and desk.has_asked:
-            applied = AppliedQuestions(self._recorded_answers, desk.notes, asked, desk.offset)
+            applied = AppliedQuestions(self._recorded_answers, desk.notes, seqs, asked, desk.offset)
             self._pushed += applied.entries - len(ticks)
             self.applied += behind - asked
             for model, cost in self._recorded_answers.cost_usd(asked, behind).items():
                 self.applied_cost_usd[model] = self.applied_cost_usd.get(model, NOTHING) + cost
             self.now = max(self.now, applied.last_at)
-            desk.finish_questions(applied, applied.votes(seqs))
+            desk.finish_questions(applied, applied.votes())
+            if self._recorded_answers.are_logged:
+                applied.write(self.log, {marked.seq: marked for _, marked in marks}, desk.outcomes)
+                return last
+            desk.outcomes.defer(applied)
+        for tick, marked in marks:
+            self.log.journal(tick)
+            self.log.derived(marked)
         return last
 
-    def _log_marks(self, seqs: list[int]) -> None:
-        """Journal those clock events of the last scan that mark equity.
-
-        `seqs` are the positions of all its clock events.
-        """
+    def _mark(self, seqs: list[int]) -> list[tuple[ClockTicked, Event]]:
+        """Return the last scan's clock events that mark equity, each with its mark. `seqs` has the position of all."""
         notes = self.desk.notes
         ticks, prices = [], []
         for (_, at, bits, _), seq, known in zip(notes.ticks, seqs, notes.prices.tolist(), strict=True):
             if bits & MARKED:
                 ticks.append(self._clock(at, seq))
                 prices.append(known)
-        if ticks:
-            for tick, marked in zip(ticks, self.desk.mark(ticks, prices), strict=True):
-                self.log.journal(tick)
-                self.log.derived(marked)
+        return list(zip(ticks, self.desk.mark(ticks, prices), strict=True)) if ticks else []
 
     def _match_row(self, frame: Frame, row: int) -> bool:
         """Let the exchange process a row before the desk does, because fills rank before market data of the same time.

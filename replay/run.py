@@ -64,8 +64,9 @@ class Run:
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
         self._recorded, self._asked = recorded, None if settings.cassette is None else load_asked(settings.cassette)
         self._recorded_answers = None
-        if settings.verdicts is not None and settings.log != "full":
-            self._recorded_answers = load_recorded_answers(settings.verdicts, book, recorded)
+        if settings.verdicts is not None:
+            are_logged = settings.log == "full"
+            self._recorded_answers = load_recorded_answers(settings.verdicts, book, recorded, are_logged=are_logged)
         self.engine: Engine | None = None
         self.unanswered: tuple[str, ...] = ()
         """Sentences about the questions that models were not asked or did not answer."""

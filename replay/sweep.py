@@ -56,6 +56,8 @@ from quorum.strategies.model.predictor import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 MAX_SETTINGS = 100_000
+MAX_LOADED = 8
+"""Number of sets of recorded answers that a process keeps. Each way to count votes has its own."""
 MEASURING = ("mark_every_min", "periods_per_year")
 """Settings that give the same trades other metrics."""
 Scalar = int | float | str | bool
@@ -280,6 +282,8 @@ class SharedData:
         settings = book.name, book.analysts, book.consensus, book.strategy.override_confidence
         key = msgspec.json.encode((*settings, book.questions_depend_on_trades))
         if key not in self._loaded:
+            if len(self._loaded) == MAX_LOADED:
+                del self._loaded[next(iter(self._loaded))]
             self._loaded[key] = load_recorded_answers(self._run, book, self._recorded)
         return self._loaded[key]
 

@@ -212,9 +212,9 @@ class BulkDesk(ABC):
     # Recorded questions
 
     def use_recorded_answers(self, answers: Answers) -> None:
-        """Let `scan_and_note` apply recorded answers from here on, without measuring their outcomes.
+        """Let `scan_and_note` apply recorded answers from here on.
 
-        The answers must come from a book with the same questions and the same voting rules.
+        The answers must come from a book with the same questions. The host passes their events on to `outcomes`.
         """
         self._answers, self._applies_answers = answers, True
         self._timed = tuple(
@@ -240,7 +240,6 @@ class BulkDesk(ABC):
         for k, vote in votes.items():
             self.strategy.state.votes[k] = vote
         self.strategy.state.due = min(self.strategy.state.until.tolist())
-        self.outcomes.defer(skipped_span)
         self._seen.add_skipped(skipped_span)
         self._look_ahead()
 

@@ -66,6 +66,11 @@ class OutcomesState(State, kw_only=True):
     scorecards: Scorecards = msgspec.field(default_factory=Scorecards)
 
 
+def predicts(event: Event) -> bool:
+    """Return whether an event is a BUY or SELL of a model or of the vote."""
+    return (type(event) is VerdictGiven or type(event) is ConsensusReached) and event.action != "HOLD"
+
+
 class Outcomes(Agent[OutcomesState]):
     """Measures predictions."""
 
@@ -85,18 +90,14 @@ class Outcomes(Agent[OutcomesState]):
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for predictions, and for the clock that ends their horizons."""
         return {
-            VerdictGiven: self.on_verdict_given,
-            ConsensusReached: self.on_consensus_reached,
+            VerdictGiven: self.on_opinion,
+            ConsensusReached: self.on_opinion,
             ClockTicked: self.on_clock_ticked,
         }
 
-    def on_verdict_given(self, event: VerdictGiven) -> Iterable[Event]:
-        """Record a model's prediction, even a late one. Without a horizon of its own, it gets that of the vote."""
-        return self._observe(event, event.instrument) if event.action != "HOLD" else ()
-
-    def on_consensus_reached(self, event: ConsensusReached) -> Iterable[Event]:
-        """Record the vote's prediction, whose horizon is the time for which the vote remains the bias."""
-        return self._observe(event, event.instrument) if event.action != "HOLD" else ()
+    def on_opinion(self, event: VerdictGiven | ConsensusReached) -> Iterable[Event]:
+        """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a bias."""
+        return self._observe(event, event.instrument) if predicts(event) else ()
 
     def on_clock_ticked(self, event: ClockTicked) -> Iterable[Event]:
         """Measure predictions whose horizon has ended. Postpone one if its instrument has not traded since."""
@@ -126,7 +127,7 @@ class Outcomes(Agent[OutcomesState]):
     def _catch_up(self) -> None:
         deferred, self._deferred = self._deferred, []
         for observation in chain.from_iterable(deferred):
-            self._record(observation)
+            self.record(observation)
 
     def snapshot(self) -> bytes:
         """Encode the state, with predictions in the order in which they will be measured."""
@@ -159,11 +160,11 @@ class Outcomes(Agent[OutcomesState]):
         index = self.index_of.get(instrument) if self.is_detailed else None
         regime = 0 if index is None else regime_index(rows, index)
         if not self._deferred:
-            return self._record(Observation(event, prices, seen_at, regime, position))
+            return self.record(Observation(event, prices, seen_at, regime, position))
         self.defer((Observation(event, prices.copy(), seen_at.copy(), regime, position),))
         return ()
 
-    def _record(self, observation: Observation) -> list[Event]:
+    def record(self, observation: Observation) -> list[Event]:
         """Apply an observation to the state, and return the outcomes and scorecards that are due."""
         event = observation.event
         self.excursions.read_to(observation.position)

@@ -26,6 +26,7 @@ CACHED_TEXTS = 8192
 QUOTE_CHARS = 80
 HORIZON_MS = 3_600_000
 """News is usually priced in within about an hour."""
+NO_TEXT = computed(abstention("No text to read, so no opinion."))
 
 
 @dataclass(frozen=True)
@@ -42,17 +43,14 @@ class TextVoter(ABC):
         """Return the confidence, 0 to 1, of a vote whose mean score has this absolute value."""
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        return computed(self._opinion(request))
-
-    def _opinion(self, request: VerdictRequested) -> Opinion:
         texts = [part for part in request.prompt if type(part) is TextPart]
         if not texts:
-            return abstention("No text to read, so no opinion.")
+            return NO_TEXT
         newest = max(part.observed_at for part in request.prompt if not isinstance(part, InstructionPart))
         scores = [self.score(part.text) for part in texts]
         weights = [HALF_WEIGHT_AGE_NS / (HALF_WEIGHT_AGE_NS + newest - part.observed_at) for part in texts]
         mean = fsum(w * s for w, s in zip(weights, scores, strict=True)) / fsum(weights)
-        return self._vote(steady(mean), texts, scores)
+        return computed(self._vote(steady(mean), texts, scores))
 
     def _vote(self, mean: float, texts: Sequence[TextPart], scores: Sequence[float]) -> Opinion:
         strength = abs(mean)

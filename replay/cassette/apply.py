@@ -1,35 +1,37 @@
-"""Recorded questions and answers as columns, so that the scan can apply them without emitting events.
+"""Recorded questions and answers as columns, so that the scan can apply them without dispatching events.
 
 A question contains numbers, and nothing of the portfolio. If its numbers equal a recorded question's bit for bit, so do
-the prompt, the verdicts and the vote; `agents.bulk.recorded.apply_answers` checks each one. If the record leaves any
-doubt, the question is asked. See docs/decisions/0007-folded-questions.md.
+the prompt and the verdicts; `agents.bulk.recorded.apply_answers` checks each one. Votes are counted again. If the
+record leaves any doubt, the question is asked. See docs/decisions/0007-folded-questions.md.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import msgspec
 import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.agents.analysts import Analysts, digest_of, instruction_line
+from quorum.agents.analysts import Analysts, digest_of, instruction_line, instruction_of
 from quorum.agents.bulk.layout import KEEP, REFUSED, Answers, Ask, Notes
 from quorum.agents.consensus import Consensus
 from quorum.agents.frame import BAR, MAX_NUMBER, QUOTE, TRADE, kind_name
+from quorum.agents.outcomes.agent import Outcomes, predicts
 from quorum.agents.rules.records import Shown
 from quorum.agents.rules.seen import Observation
 from quorum.agents.strategy import bias_of
 from quorum.connectors.files.unpacking import lines
 from quorum.replay.archive.files import Place
-from quorum.replay.cassette.gateway import parameters_of, readdress, verdict_id
+from quorum.replay.cassette.gateway import parameters_of, readdress
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.replay.collector import gc_paused
+from quorum.replay.log import Log
 from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id, market_id
 from quorum.schemas.book.book import Book
@@ -37,7 +39,7 @@ from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
-from quorum.schemas.events.verdicts import NOTHING, PricePart, PromptPart
+from quorum.schemas.events.verdicts import NOTHING, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
 
 REQUESTS = "verdict-requests"
 Vote = ConsensusReached | ConsensusFailed
@@ -50,6 +52,8 @@ class Recorded(NamedTuple):
 
     ask: Ask
     shown: Shown
+    request: VerdictRequested
+    """The request to the first model."""
     verdicts: tuple[Verdict, ...] = ()
     """One verdict per model, in the order in which the models are asked."""
     vote: Vote | None = None
@@ -57,17 +61,30 @@ class Recorded(NamedTuple):
     """Index of the verdict that led to the vote."""
 
 
+class Round(NamedTuple):
+    """A clock tick and its questions, with the ids and positions of this replay."""
+
+    tick: ClockTicked
+    requests: list[VerdictRequested]
+    """Empty unless they are logged."""
+    answers: list[Verdict | Vote]
+    """The verdicts in order of arrival, and each vote after the verdict that led to it."""
+
+
 class RecordedAnswers:
     """Recorded questions of a run, sorted by time and instrument."""
 
-    def __init__(self, book: Book, recorded: list[Recorded]) -> None:
+    def __init__(self, book: Book, recorded: list[Recorded], *, are_logged: bool) -> None:
         """Build the columns. `book` is the replayed book; event ids are derived from its name."""
+        self.are_logged = are_logged
+        """Whether the replay keeps a full log, which needs the events of every question and their outcomes."""
         self._recorded = sorted(recorded, key=lambda one: one.ask[:2])
         self.answers = Answers(
             np.array([*(one.ask for one in self._recorded), _NEVER_ASKED[0]], np.int64),
             np.array([*(one.shown for one in self._recorded), _NEVER_ASKED[1]], np.float64),
         )
         self._name, self._models = book.name, book.analysts.models
+        self._asker, self._counter = f"{book.name}/{Analysts.name}", f"{book.name}/{Consensus.name}"
         self.index_of = {instrument.id: k for k, instrument in enumerate(book.instruments)}
         self.models = len(self._models)
         """Number of verdicts per question."""
@@ -85,124 +102,117 @@ class RecordedAnswers:
         """Return the number of questions."""
         return len(self._recorded)
 
-    def vote(self, at: int, first: int, end: int, a: int, seq: int) -> ConsensusReached:
-        """Return the vote on question `a`. The tick at `at` asks questions [first, end) and is journal entry `seq`."""
-        arrived = self._arrivals(first, end).index((a, self._recorded[a].settled_by)) + 1
-        return replace(self._vote(at, first, a), seq=seq + arrived)
+    def round(self, at: int, seq: int, first: int, end: int) -> Round:
+        """Return the events of the tick at `at`, which is journal entry `seq` and asks questions [first, end)."""
+        name, asker, asked = self._name, self._asker, self._recorded[first:end]
+        clock = market_id(name, "clock", at)
+        tick = ClockTicked(id=clock, key=name, occurred_at=at, observed_at=at, book=name, seq=seq)
+        requests: list[VerdictRequested] = []
+        sent: list[Verdict] = []
+        for one in asked:
+            instrument = one.request.instrument
+            question = derived_id(clock, f"{asker}:{instrument}", 0)
+            for verdict in one.verdicts:
+                id, model = derived_id(clock, asker, len(sent)), verdict.model
+                sent.append(readdress(verdict, request=id, at=at, book=name, question=question, instrument=instrument))
+                if self.are_logged:
+                    requests.append(
+                        replace(one.request, id=id, book=name, seq=seq, cause=clock, question=question, model=model)
+                    )
+        answers: list[Verdict | Vote] = []
+        for position, n in enumerate(_in_order_of_arrival(sent), seq + 1):
+            answers.append(replace(sent[n], seq=position))
+            a, m = divmod(n, self.models)
+            if m == asked[a].settled_by:
+                answers.append(self._vote(asked[a], sent[n - m : n - m + self.models], position))
+        return Round(tick, requests, answers)
 
-    def build_events(self, at: int, first: int, end: int) -> Iterator[Event]:
-        """Yield the tick at `at`, the verdicts on questions [first, end), and each vote after the verdict behind it.
+    def _vote(self, one: Recorded, verdicts: Sequence[Verdict], seq: int) -> Vote:
+        """Return the vote on a recorded question as the result of `verdicts`, which have the ids of this replay."""
+        vote, cause = cast("Vote", one.vote), verdicts[one.settled_by]
+        votes = [replace(v, verdict=new.id) if v.verdict else v for v, new in zip(vote.votes, verdicts, strict=True)]
+        id = derived_id(cause.id, self._counter, 0)
+        return replace(vote, id=id, seq=seq, cause=cause.id, question=cause.question, votes=tuple(votes))
 
-        Their `seq` is not set.
-        """
-        clock, name = self._clock(at), self._name
-        yield ClockTicked(id=clock, key=name, occurred_at=at, observed_at=at, book=name)
-        for a, m in self._arrivals(first, end):
-            one = self._recorded[a]
-            instrument = one.verdicts[m].instrument
-            request, question = self._request(clock, a - first, m), self._question(clock, instrument)
-            yield readdress(
-                one.verdicts[m], request=request, at=at, book=name, question=question, instrument=instrument
-            )
-            if isinstance(one.vote, ConsensusReached) and m == one.settled_by:
-                yield self._vote(at, first, a)
 
-    def _arrivals(self, first: int, end: int) -> list[tuple[int, int]]:
-        """Return the verdicts on questions [first, end) in order of arrival, as pairs of question and model index."""
-        sent = [(a, m) for a in range(first, end) for m in range(len(self._models))]
-        return sorted(sent, key=lambda place: self._recorded[place[0]].verdicts[place[1]].latency_ms)
-
-    def _vote(self, at: int, first: int, a: int) -> ConsensusReached:
-        """Return the recorded vote on question `a` with the ids of this replay, but without `seq`."""
-        one, clock = self._recorded[a], self._clock(at)
-        if not isinstance(one.vote, ConsensusReached):
-            raise TypeError(f"recorded question {a} has no consensus")
-        ids = [verdict_id(self._request(clock, a - first, m), model) for m, model in enumerate(self._models)]
-        cause = ids[one.settled_by]
-        return replace(
-            one.vote,
-            id=derived_id(cause, f"{self._name}/{Consensus.name}", 0),
-            book=self._name,
-            seq=0,
-            cause=cause,
-            question=self._question(clock, one.vote.instrument),
-            votes=tuple(
-                replace(vote, verdict=new) if vote.verdict else vote
-                for vote, new in zip(one.vote.votes, ids, strict=True)
-            ),
-        )
-
-    def _clock(self, at: int) -> str:
-        return market_id(self._name, "clock", at)
-
-    def _question(self, clock: str, instrument: str) -> str:
-        return derived_id(clock, f"{self._name}/{Analysts.name}:{instrument}", 0)
-
-    def _request(self, clock: str, place: int, model: int) -> str:
-        """Return the id of a request. `place` is the index of its instrument among those asked about at that tick."""
-        return derived_id(clock, f"{self._name}/{Analysts.name}", place * len(self._models) + model)
+def _in_order_of_arrival(sent: Sequence[Verdict]) -> list[int]:
+    """Return the indexes of verdicts in the order in which a replay journals them."""
+    return sorted(range(len(sent)), key=[verdict.observed_at for verdict in sent].__getitem__)
 
 
 class AppliedQuestions:
     """Ticks and questions that a scan applied. Their events are built only on request."""
 
-    def __init__(self, recorded_answers: RecordedAnswers, notes: Notes, asked: int, offset: int) -> None:
-        """`asked` is the number of recorded questions before the first of these. For `offset`, see `BulkDesk`."""
-        self._recorded_answers, self._asked, self._offset = recorded_answers, asked, offset
+    def __init__(self, answers: RecordedAnswers, notes: Notes, seqs: Sequence[int], asked: int, offset: int) -> None:
+        """`seqs` are the ticks' journal positions, `asked` is the number of recorded questions before them.
+
+        For `offset`, see `BulkDesk`.
+        """
+        self._answers, self._seqs, self._offset = answers, seqs, offset
         self._notes = Notes(notes.ticks, notes.prices.copy(), notes.seen_at.copy(), notes.regimes.copy())
-        self._end = notes.ticks[-1].asked
-        self.entries = len(notes.ticks) + recorded_answers.models * (self._end - asked)
+        self._ends = [asked, *(tick.asked for tick in notes.ticks)]
+        """The `n`-th tick asks the questions from the `n`-th of these indexes to the next."""
+        self.entries = len(notes.ticks) + answers.models * (self._ends[-1] - asked)
 
     @property
     def last_at(self) -> int:
         """Time of the last entry."""
-        ticks = self._notes.ticks
-        first = ticks[-2].asked if len(ticks) > 1 else self._asked
-        answered: list[int] = self._recorded_answers.answers.asks[first : self._end, _LAST_AT].tolist()
-        return max([ticks[-1].at, *answered])
+        answered: list[int] = self._answers.answers.asks[self._ends[-2] : self._ends[-1], _LAST_AT].tolist()
+        return max([self._notes.ticks[-1].at, *answered])
 
-    def votes(self, seqs: Sequence[int]) -> dict[int, ConsensusReached]:
-        """Return the last vote on each instrument, by its index. `seqs` are the journal positions of the ticks."""
-        asks = self._recorded_answers.answers.asks[self._asked : self._end, _INSTRUMENT : _BIAS + 1].tolist()
-        last = {ask[0]: a for a, ask in enumerate(asks, self._asked) if ask[-1] != KEEP}
-        ends = [self._asked, *(tick.asked for tick in self._notes.ticks)]
-        votes = {}
-        for k, a in last.items():
-            n = bisect_right(ends, a)
-            votes[k] = self._recorded_answers.vote(self._notes.ticks[n - 1].at, ends[n - 1], ends[n], a, seqs[n - 1])
-        return votes
+    def votes(self) -> dict[int, ConsensusReached]:
+        """Return the last vote on each instrument, by its index."""
+        first, index_of = self._ends[0], self._answers.index_of
+        asks = self._answers.answers.asks[first : self._ends[-1], _INSTRUMENT : _BIAS + 1].tolist()
+        last = {ask[0]: a for a, ask in enumerate(asks, first) if ask[-1] != KEEP}
+        ticks = sorted({bisect_right(self._ends, a) - 1 for a in last.values()})
+        events = (event for n in ticks for event in self._round(n).answers)
+        return {index_of[event.instrument]: event for event in events if type(event) is ConsensusReached}
 
     def __iter__(self) -> Iterator[Observation]:
-        """Yield ticks, verdicts and votes in journal order, with the market data at that time."""
-        first = self._asked
-        for tick, prices, seen_at, regimes in zip(*self._notes, strict=True):
-            for event in self._recorded_answers.build_events(tick.at, first, tick.asked):
-                regime = regimes.item(self._recorded_answers.index_of.get(getattr(event, "instrument", ""), 0))
-                yield Observation(event, prices, seen_at, regime, tick.row + self._offset)
-            first = tick.asked
+        """Yield ticks, verdicts and agreed votes in journal order, with the market data at that time."""
+        for n in range(len(self._seqs)):
+            tick, _, answers = self._round(n)
+            yield from self._observed(n, tick, [event for event in answers if type(event) is not ConsensusFailed])
+
+    def write(self, log: Log, marks: Mapping[int, Event], outcomes: Outcomes) -> None:
+        """Log all events, and the outcomes that they lead to. `marks` has the book's equity by journal position."""
+        for n, seq in enumerate(self._seqs):
+            tick, requests, answers = self._round(n)
+            log.journal(tick)
+            for request in requests:
+                log.derived(request)
+            for event in answers:
+                (log.journal if type(event) in (VerdictGiven, VerdictFailed) else log.derived)(event)
+            if seq in marks:
+                log.derived(marks[seq])
+            for observation in self._observed(n, tick, filter(predicts, answers)):
+                for outcome in outcomes.record(observation):
+                    log.derived(outcome)
+
+    def _round(self, n: int) -> Round:
+        return self._answers.round(self._notes.ticks[n].at, self._seqs[n], self._ends[n], self._ends[n + 1])
+
+    def _observed(self, n: int, tick: ClockTicked, answers: Iterable[Verdict | Vote]) -> Iterator[Observation]:
+        """Yield the `n`-th tick and these answers to it, with the market data at that time."""
+        notes, index_of = self._notes, self._answers.index_of
+        prices, seen_at, position = notes.prices[n], notes.seen_at[n], notes.ticks[n].row + self._offset
+        yield Observation(tick, prices, seen_at, 0, position)
+        for event in answers:
+            yield Observation(event, prices, seen_at, notes.regimes.item(n, index_of[event.instrument]), position)
 
 
 # Reading
 
 
-class _Request(msgspec.Struct):
-    """The fields of a request that are needed here."""
-
-    observed_at: int
-    question: str
-    instrument: str
-    prompt: tuple[PromptPart, ...]
-    prompt_sha256: str
-    deadline_at: int
-    trigger: str
-
-
-def load_recorded_answers(run: Place, book: Book, recorded: RecordedVerdicts) -> RecordedAnswers | None:
+def load_recorded_answers(
+    run: Place, book: Book, recorded: RecordedVerdicts, *, are_logged: bool = False
+) -> RecordedAnswers | None:
     """Read the recorded questions of a run for a replay of `book`; `recorded` are the run's verdicts.
 
-    Return None, so that every question is asked, if the run has no questions, if its book differs in instruments,
-    analysts or consensus, or if votes depend on outcomes, trades or a screen. Unreadable lines are skipped, and their
-    questions asked.
+    Return None, so that every question is asked, if the run has no questions, if its book differs in instruments or
+    analysts, or if votes depend on outcomes, trades or a screen. Unreadable lines are skipped, and their questions
+    asked. Set `are_logged` for a replay with a full log.
     """
     if isinstance(run, str):  # a bucket contains an archive, which has no questions
         return None
@@ -210,9 +220,8 @@ def load_recorded_answers(run: Place, book: Book, recorded: RecordedVerdicts) ->
     if not path.is_file() or not _can_apply(book) or not _alike(run, book):
         return None
     with gc_paused():
-        reader = _Reader(book, recorded, _votes(run))
-        read = map(reader.read, _requests(path, book.analysts.models[0]))
-        return RecordedAnswers(book, [one for one in read if one is not None])
+        read = map(_Reader(book, recorded).read, _requests(path, book.analysts.models[0]))
+        return RecordedAnswers(book, [one for one in read if one is not None], are_logged=are_logged)
 
 
 def counts_answers(book: Book) -> bool:
@@ -233,21 +242,16 @@ def _alike(run: Path, book: Book) -> bool:
     except ArchiveError:
         return False
     ids, other_ids = ([instrument.id for instrument in one.instruments] for one in (book, other))
-    asks = (other.analysts, other.consensus) == (book.analysts, book.consensus)
     if book.questions_depend_on_trades or other.questions_depend_on_trades:  # a scan compares only market numbers
         return False
-    return asks and ids == other_ids and book.analysts.deadline_s <= book.analysts.every_min * 60
+    is_prompt = book.analysts.deadline_s <= book.analysts.every_min * 60
+    return other.analysts == book.analysts and ids == other_ids and is_prompt
 
 
-def _votes(run: Path) -> dict[str, Vote]:
-    votes: Iterator[Vote] = RunDir(run).events("signals", ConsensusReached, ConsensusFailed)
-    return {vote.question: vote for vote in votes}
-
-
-def _requests(path: Path, model: str) -> Iterator[_Request]:
+def _requests(path: Path, model: str) -> Iterator[VerdictRequested]:
     """Yield the requests to one model. Quotes inside strings are escaped, so `mark` matches only the real fields."""
     mark = b'"model":' + msgspec.json.encode(model) + b',"prompt":'
-    decoder = msgspec.json.Decoder(_Request)
+    decoder = msgspec.json.Decoder(VerdictRequested)
     with path.open("rb") as file:
         for line in lines(file, path):
             if mark in line:
@@ -260,16 +264,16 @@ def _requests(path: Path, model: str) -> Iterator[_Request]:
 class _Reader:
     """Converts requests into recorded questions."""
 
-    def __init__(self, book: Book, recorded: RecordedVerdicts, votes: dict[str, Vote]) -> None:
-        self._book, self._recorded, self._votes = book, recorded, votes
+    def __init__(self, book: Book, recorded: RecordedVerdicts) -> None:
+        self._book, self._recorded, self._consensus = book, recorded, Consensus(book)
         self._parameters = parameters_of(book)
         self._index = {instrument.id: k for k, instrument in enumerate(book.instruments)}
         self._models = list(book.analysts.models)
         self._alerts = book.consensus.disagreement_alert_min is not None
-        self._instruction = instruction_line(book)
+        self._instruction, self._instruction_line = instruction_of(book), instruction_line(book)
         self._deadline = book.analysts.deadline_s * NS_PER_S
 
-    def read(self, request: _Request) -> Recorded | None:
+    def read(self, request: VerdictRequested) -> Recorded | None:
         """Convert a request of the cadence. Return None for other requests, and for instruments not in the book."""
         k = self._index.get(request.instrument)
         price = request.prompt[1] if len(request.prompt) > 1 else None
@@ -286,31 +290,36 @@ class _Reader:
             price.drawdown,
             price.bars,
         )
-        at, cited = request.observed_at, _cited(price)
-        refused = Recorded(Ask(at, k, price.observed_at, -1, -1, -1, REFUSED, 0, at, at), shown)
-        verdicts, vote = self._verdicts(request), self._votes.get(request.question)
-        causes = [verdict.id for verdict in verdicts]
-        if cited is None or vote is None or vote.cause not in causes or not self._proves(request, price):
-            return refused
-        by = causes.index(vote.cause)
-        if vote.observed_at != verdicts[by].observed_at or [one.model for one in vote.votes] != self._models:
-            return refused
-        bias, strong = KEEP, 0
-        if isinstance(vote, ConsensusReached):
-            bias, strong = bias_of(vote, self._book)
-        elif vote.reason == "no_quorum" or (vote.reason == "disagreement" and self._alerts):
-            return refused
-        last_at = max(verdict.observed_at for verdict in verdicts)
+        at, cited, verdicts = request.observed_at, _cited(price), self._verdicts(request)
+        vote = self._vote(request, verdicts) if verdicts and self._proves(request, price) else None
+        if cited is None or vote is None:
+            return Recorded(Ask(at, k, price.observed_at, -1, -1, -1, REFUSED, 0, at, at), shown, request)
+        bias, strong = bias_of(vote, self._book) if type(vote) is ConsensusReached else (KEEP, 0)
+        last_at = max([verdict.observed_at for verdict in verdicts])
         ask = Ask(at, k, price.observed_at, *cited, bias, strong, vote.observed_at, last_at)
-        return Recorded(ask, shown, verdicts, vote, by)
+        settled_by = [verdict.id for verdict in verdicts].index(vote.cause)
+        return Recorded(ask, shown, replace(request, prompt=(self._instruction, price)), verdicts, vote, settled_by)
 
-    def _proves(self, request: _Request, price: PricePart) -> bool:
+    def _vote(self, request: VerdictRequested, verdicts: Sequence[Verdict]) -> Vote | None:
+        """Count the votes. Return None if the question lasts until its deadline, or a breaker or alert may follow."""
+        consensus = self._consensus
+        consensus.state.open.clear()
+        for model in self._models:
+            consensus.on_verdict_requested(replace(request, model=model))
+        for n in _in_order_of_arrival(verdicts):
+            for vote in consensus.on_answer(verdicts[n]):
+                reason = vote.reason if type(vote) is ConsensusFailed else ""
+                has_sequel = reason == "no_quorum" or (reason == "disagreement" and self._alerts)
+                return None if has_sequel else cast("Vote", vote)
+        return None
+
+    def _proves(self, request: VerdictRequested, price: PricePart) -> bool:
         """Return whether a question contains only numbers, and its deadline and digest are the expected ones."""
         numbers_alone = len(request.prompt) == 2 and not price.text_count  # noqa: PLR2004 # instruction and price
         in_time = request.deadline_at == request.observed_at + self._deadline
-        return numbers_alone and in_time and digest_of(self._instruction, (price,)) == request.prompt_sha256
+        return numbers_alone and in_time and digest_of(self._instruction_line, (price,)) == request.prompt_sha256
 
-    def _verdicts(self, request: _Request) -> tuple[Verdict, ...]:
+    def _verdicts(self, request: VerdictRequested) -> tuple[Verdict, ...]:
         """Return every model's verdict, or nothing if one is missing, ambiguous, or inconsistent with its latency."""
         found = []
         for model in self._models:

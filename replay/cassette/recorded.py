@@ -87,6 +87,8 @@ class RecordedVerdicts:
         `parameters` is the digest of the model's current parameters, or empty for an offline voter. A failure without
         such a digest occurred before the model was called, and answers only its own request.
         """
+        if not self._by_key:
+            return None
         exact = self._by_request.get((request.model, parameters, request.id, request.prompt_sha256))
         if exact is None and parameters:
             exact = self._by_request.get((request.model, "", request.id, request.prompt_sha256))

@@ -18,7 +18,7 @@ from quorum.replay.cassette.gateway import Coverage, ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import DECISIONS, FileLog
+from quorum.replay.log import DECISIONS, FileLog, MemoryLog
 from quorum.replay.rundir import BOOK
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -71,10 +71,12 @@ def replayed(
     inputs: Sequence[Event],
     recorded_answers: RecordedAnswers | None,
     resume: int = 0,
+    full_log: MemoryLog | None = None,
 ) -> ReplayResult:
     """Replay with a run's verdicts. If `resume` is set, a new engine continues after that many frames."""
     gateway = ReplayGateway(book, RecordedVerdicts.load(run), offline_voters(book))
-    log, saved, applied = Decisions(), list[bytes](), 0
+    decisions, saved, applied = Decisions(), list[bytes](), 0
+    log = full_log or decisions
     engine = Engine(Desk(book), SimulatedExchange(book), gateway, log, recorded_answers)
     running = engine.run(frames, inputs)
     for number, _ in enumerate(frames, 1):
@@ -89,7 +91,7 @@ def replayed(
     assert next(running, None) is None
     saved.append(engine.checkpoint())
     gateway.count_applied(applied + engine.applied, engine.applied_cost_usd)
-    return ReplayResult(log.lines, saved, engine.seq, gateway.coverage, applied + engine.applied)
+    return ReplayResult(decisions.lines, saved, engine.seq, gateway.coverage, applied + engine.applied)
 
 
 def recorded_answers_of(run: Path, book: Book) -> RecordedAnswers | None:
@@ -114,6 +116,17 @@ def compare(
     assert (applied.seq, applied.coverage) == (visible.seq, visible.coverage)
     assert applied.saved == visible.saved
     return applied
+
+
+def compare_full_logs(book: Book, run: Path, market: Market, batch_rows: int = WHOLE, resume: int = 0) -> int:
+    """Like `compare`, with full logs. Return the number of questions to which recorded answers were applied."""
+    frames, logs = list(market.frames(batch_rows)), (MemoryLog(), MemoryLog())
+    answers = load_recorded_answers(run, book, RecordedVerdicts.load(run), are_logged=True)
+    visible = replayed(book, run, frames, market.inputs, None, 0, logs[0])
+    applied = replayed(book, run, frames, market.inputs, answers, resume, logs[1])
+    assert logs[1].lines == logs[0].lines
+    assert applied._replace(applied=0) == visible
+    return applied.applied
 
 
 def edit(path: Path, head: bytes, number: int, **changes: object) -> dict[str, object]:

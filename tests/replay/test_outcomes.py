@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.agents.outcomes import agent
 from quorum.agents.pipeline import Desk
@@ -20,7 +21,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from tests.replay.excursions import naive_excursion
-from tests.replay.folding import Decisions, compare, record, recorded_answers_of
+from tests.replay.folding import Decisions, compare, compare_full_logs, record, recorded_answers_of
 from tests.replay.market import IDS, START, engine_of
 from tests.replay.test_questions import asking, quiet
 
@@ -74,6 +75,10 @@ def test_frames_of_one_row_give_the_same_outcomes(run: Path) -> None:
 
 def test_recorded_answers_leave_the_same_state_at_every_checkpoint(run: Path) -> None:
     assert compare(BOOK, run, MARKET, batch_rows=97, resume=4).applied > 50
+
+
+def test_recorded_answers_lead_to_the_same_outcomes_in_a_full_log(run: Path) -> None:
+    assert compare_full_logs(replace(BOOK, name="other"), run, MARKET, batch_rows=97, resume=4) > 50
 
 
 @pytest.mark.parametrize(("limit", "value"), [("MAX_HORIZON_NS", 20 * NS_PER_MIN), ("MAX_DEFERRED_ROWS", 60)])

@@ -31,7 +31,7 @@ from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import Sources, settings_of, sweep
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import (
     AnalystSettings,
     Book,
@@ -45,7 +45,17 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 from tests.replay.archives import archive as write_archive
-from tests.replay.folding import compare, edit, lines_of, of_kind, record, recorded_answers_of, replayed, with_gaps
+from tests.replay.folding import (
+    compare,
+    compare_full_logs,
+    edit,
+    lines_of,
+    of_kind,
+    record,
+    recorded_answers_of,
+    replayed,
+    with_gaps,
+)
 from tests.replay.market import Market, book_of
 
 ROOT = Path(__file__).parents[2]
@@ -144,7 +154,8 @@ def test_applying_recorded_answers_does_not_change_a_replay(
         run = record(Path(folder), book, market)
         again = replace(book, name=data.draw(st.sampled_from([book.name, "other"])))
         batch_rows = data.draw(st.sampled_from([65_536, 400, 37]))
-        compare(again, run, market, batch_rows=batch_rows, resume=data.draw(st.integers(0, 3)))
+        check = data.draw(st.sampled_from([compare, compare_full_logs]))
+        check(again, run, market, batch_rows=batch_rows, resume=data.draw(st.integers(0, 3)))
 
 
 @pytest.mark.parametrize("mode", MODES)
@@ -245,12 +256,6 @@ GIVEN = b'{"type":"VerdictGiven"'
 # Each damages the twelfth question, which leads to no trade.
 DAMAGES: dict[str, Damage] = {
     "an answer is missing": lambda run: edit(run / JOURNAL, GIVEN, 33),
-    "the vote is missing": lambda run: edit(run / SIGNALS, b"Consensus", 11),
-    "the vote follows from no answer": lambda run: edit(run / SIGNALS, b"Consensus", 11, cause="somebody"),
-    "the vote counts other models": lambda run: edit(run / SIGNALS, b"Consensus", 11, votes=[]),
-    "the vote came at another time": lambda run: edit(
-        run / SIGNALS, b"Consensus", 11, observed_at=1_704_070_000 * NS_PER_S
-    ),
     "an answer came later than it says": lambda run: edit(run / JOURNAL, GIVEN, 33, latency_ms=7),
     "a number is not what the digest says": lambda run: _with_line(
         run, lambda line: line.replace(b'"close":', b'"close":1')
@@ -278,6 +283,12 @@ def test_does_not_apply_an_answer_if_its_record_is_damaged(damage: Damage, run: 
     assert compare(asking(), run, quiet(1)).applied == before - 1
 
 
+@pytest.mark.parametrize("consensus", [ConsensusSettings(agree=2), ConsensusSettings(agree=1, min_confidence=0.5)])
+def test_votes_are_counted_again_by_the_rules_of_the_replayed_book(consensus: ConsensusSettings, run: Path) -> None:
+    (run / SIGNALS).unlink()
+    assert compare_full_logs(replace(asking(), consensus=consensus), run, quiet(1)) > 50
+
+
 def test_does_not_apply_an_answer_if_its_prompt_was_answered_twice(run: Path) -> None:
     path = run / JOURNAL
     held = edit(path, GIVEN, 33, seq=77)
@@ -291,14 +302,12 @@ def test_does_not_apply_an_answer_if_its_prompt_was_answered_twice(run: Path) ->
     [
         {"analysts": AnalystSettings(models=MODELS, every_min=15)},
         {"analysts": AnalystSettings(models=MODELS[:2], every_min=5)},
-        {"consensus": ConsensusSettings(agree=2)},
-        {"consensus": ConsensusSettings(agree=1, min_confidence=0.5)},
         {"instruments": book_of(instruments=2).instruments},
         {"analysts": AnalystSettings(), "strategy": StrategySettings(mode="advisory")},
     ],
     ids=str,
 )
-def test_applies_no_answers_if_the_book_asks_or_counts_votes_differently(changes: dict[str, Any], run: Path) -> None:
+def test_applies_no_answers_if_the_book_asks_differently(changes: dict[str, Any], run: Path) -> None:
     assert recorded_answers_of(run, replace(asking(), **changes)) is None
 
 
@@ -369,7 +378,7 @@ def test_applies_no_answers_if_the_run_has_no_recorded_requests(run: Path) -> No
 # Runs and sweeps
 
 
-@pytest.mark.parametrize("log", ["decisions", "none"])
+@pytest.mark.parametrize("log", ["full", "decisions", "none"])
 def test_a_run_applies_the_answers_of_a_recorded_run(
     log: LogMode, run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -383,7 +392,7 @@ def test_a_run_applies_the_answers_of_a_recorded_run(
 
 def test_a_full_log_contains_every_question(run: Path, tmp_path: Path) -> None:
     applied, result, _ = _replay(run, _archived(quiet(1), tmp_path / "archive"), tmp_path / "full", "full")
-    assert applied == 0
+    assert applied > 50
     assert result.log_sha256 == sha256((run / "log" / "SHA256SUMS").read_bytes()).hexdigest()
 
 

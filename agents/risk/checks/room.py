@@ -79,11 +79,18 @@ def groups(entry: Entry, name: str) -> Iterator[Bound]:
 
 
 def quantity(entry: Entry, name: str) -> Iterator[Bound]:
-    """Bound the position in units of the instrument."""
-    unit, limits = multiply(entry.price, entry.instrument.multiplier), entry.facts.limits.max_quantity
-    if most := min((most for key, most in limits.items() if _is_named(entry, entry.index, [key])), default=None):
-        room = subtract(multiply(most, unit), entry.held)
-        yield Bound(name, most, room, after=lambda notional: divide(add(entry.held, notional), unit), is_notional=False)
+    """Bound the units that are held, long plus short, in all listings that a limit names."""
+    unit, orders = multiply(entry.price, entry.instrument.multiplier), entry.facts.orders
+    limits = [
+        (most, total(orders.most(k) for k, _ in _others(entry) if _is_named(entry, k, [key])))
+        for key, most in entry.facts.limits.max_quantity.items()
+        if _is_named(entry, entry.index, [key])
+    ]
+    if limits:
+        most, elsewhere = min(limits, key=lambda limit: subtract(*limit))
+        used = add(entry.held, multiply(elsewhere, unit))
+        room = subtract(multiply(most, unit), used)
+        yield Bound(name, most, room, after=lambda notional: divide(add(used, notional), unit), is_notional=False)
 
 
 def _is_named(entry: Entry, k: int, names: Container[str]) -> bool:

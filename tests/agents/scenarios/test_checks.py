@@ -189,6 +189,14 @@ def test_an_add_counts_what_is_held(risk: dict[str, Any]) -> None:
 # What is logged
 
 
+@pytest.mark.parametrize("filled_elsewhere", ["100", "40", None])
+@pytest.mark.parametrize(("name", "expected"), [("BTC/USDT", "30 max_quantity"), (BTC, "100")])
+def test_the_quantity_of_a_symbol_counts_all_its_listings(name: str, expected: str, filled_elsewhere: str) -> None:
+    scene = scene_with({"max_quantity": {name: 130}}, names=(BTC, BTC_Y))
+    entered("long", filled_elsewhere, BTC_Y)(scene)
+    assert outcome(scene.send(proposal(1, "long", 100.0))) == expected
+
+
 def test_an_approval_lists_the_checks_that_are_on() -> None:
     scene = scene_with({"max_position_pct": 25, "max_exposure_pct": 50, NET: 30}, breakers={"max_drawdown_pct": 20})
     HEDGE(scene)

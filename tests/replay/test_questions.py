@@ -384,7 +384,7 @@ def test_a_run_applies_the_answers_of_a_recorded_run(
 ) -> None:
     archive = _archived(quiet(1), tmp_path / "archive")
     applied, *result = _replay(run, archive, tmp_path / "folded", log)
-    monkeypatch.setattr("quorum.replay.run.load_recorded_answers", lambda *_: None)
+    monkeypatch.setattr("quorum.replay.run.load_recorded_answers", lambda *_, **__: None)
     applied_without_record, *expected = _replay(run, archive, tmp_path / "put", log)
     assert applied > 50 > applied_without_record == 0
     assert result == expected

@@ -185,13 +185,14 @@ def _compared(check: Checked) -> Shortfall:
 
 
 def _of_breaker(timeline: Timeline, event: TradeRejected, check: Checked) -> Shortfall:
-    """Return the limit and the value at which the breaker had tripped."""
+    """Return the breaker's limit and the value at which it had tripped, or the loss at the refusal if that is more."""
     lack = _as_logged(check)
+    measured = [float(each.value) for each in event.checks if each.value and setting_of(each.limit) == lack.limit]
     for trip in reversed(timeline.up_to(event.seq, _RECENT_TRIPS, (BreakerTripped,))):
         if setting_of(trip.rule) == lack.limit and trip.key in (event.book, event.instrument) and not trip.reason:
-            reset = lack.needed if trip.until else NEEDS["paused"]
-            needed = f"{reset}, or a limit above {trip.value:g}, which may have tripped later"
-            return Shortfall(needed, lack.limit, f"{trip.limit:g}", f"{trip.value:g}", _off_pct(trip.limit, trip.value))
+            reset, value = lack.needed if trip.until else NEEDS["paused"], max([trip.value, *measured])
+            needed = f"{reset}, or a limit above {value:g}, which may have tripped later"
+            return Shortfall(needed, lack.limit, f"{trip.limit:g}", f"{value:g}", _off_pct(trip.limit, value))
     return lack
 
 

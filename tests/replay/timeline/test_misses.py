@@ -14,7 +14,7 @@ from quorum.replay.timeline.timeline import Timeline
 from quorum.replay.timeline.why_not import why_not
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.decisions import BreakerTripped, ConsensusFailed, TradeRejected, Vote
+from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, TradeRejected, Vote
 from quorum.schemas.events.verdicts import VerdictGiven
 from tests.agents.answers import proposal
 from tests.agents.builders import BTC, ETH, make_book
@@ -61,6 +61,17 @@ def test_the_nearest_of_each_kind_comes_first() -> None:
     assert ranked == [("4", 12.5, 1), ("2", 20, 2), ("6", 40, 1), ("7", None, 1), ("1", None, 1)]
     assert [each.event for each in missed(*events, each=True)] == list("426371")
     assert [each.event for each in missed(*events, since=BAR.observed_at + 3 * NS_PER_MIN)] == list("4637")
+
+
+@pytest.mark.parametrize(("now", "advised"), [("1.4000", "1.4"), ("0.0000", "1.1")])
+def test_a_breaker_needs_a_limit_above_its_trip_and_above_the_loss_at_the_refusal(now: str, advised: str) -> None:
+    tripped = event(BreakerTripped, minutes=5, rule="daily_loss", limit=1.0, value=1.1, until=0)
+    checks = (
+        Checked(limit="daily_loss", reason="breaker"),
+        Checked(limit="max_daily_loss_pct", limit_value="1", value=now, reason="breaker"),
+    )
+    [miss] = missed(tripped, replace(refused(6, "breaker", "daily_loss"), checks=checks))
+    assert [(lack.value, f"above {advised}," in lack.needed) for lack in miss.shortfalls] == [(advised, True)]
 
 
 @pytest.mark.parametrize(

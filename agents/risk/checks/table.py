@@ -47,6 +47,9 @@ def _routed(book: Book) -> bool:
 
 
 CHECKS: tuple[Rejects | Reduces, ...] = (
+    # These two judge a signal once. Behind a reason that passes with time, the signal would get a second chance.
+    Rejects("similar trades lost", "rag.min_weighted_win_rate", c.similar_trades, lambda book: book.rag),
+    Rejects("losing pattern", "", c.losing_pattern, lambda book: book.lessons.is_on),
     Rejects("kill switch", "", c.killed),
     Rejects("paused", "", c.paused),
     Rejects("breaker", "", c.breaker),
@@ -69,8 +72,6 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("the price has passed the target", "target_price", prices.target),
     Rejects("too little reward for the risk", "min_reward_to_risk", prices.reward_to_risk),
     Rejects("too close to liquidation", "min_liquidation_distance_pct", c.isolated_distance, _margined),
-    Rejects("similar trades lost", "rag.min_weighted_win_rate", c.similar_trades, lambda book: book.rag),
-    Rejects("losing pattern", "", c.losing_pattern, lambda book: book.lessons.is_on),
     Reduces("position size", "max_quantity", room.quantity),
     Reduces("exposure per instrument", "max_position_pct", room.position),
     Reduces("gross exposure", "max_exposure_pct", room.gross),

@@ -133,6 +133,11 @@ def test_a_refused_reversal_still_closes_a_partly_filled_position() -> None:
     assert only(TradeRejected, answers).reason == "losing pattern"
 
 
+def test_a_refusal_that_passes_with_time_gives_no_second_chance() -> None:
+    desk, _ = taught(trust=True, risk={"restricted": [BTC]})
+    assert only(TradeRejected, propose(desk, NOW + MORNING)).reason == "losing pattern"
+
+
 def test_a_manual_trade_passes() -> None:
     desk, _ = taught(trust=True, risk={"manual_trades": True})
     desk.apply(bar(NOW + MORNING, 100.0))

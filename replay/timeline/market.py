@@ -156,22 +156,27 @@ class Market(dict[str, Prices]):
     def highest_value(self, exposures: Mapping[str, float], after: int, until: int) -> float | None:
         """Return the highest value of positions at the prices between two journal entries; None if there are none.
 
-        As for the drawdown breaker, prices observed at the same time count together.
+        It counts the values that the drawdown breaker checks; see `agents.bulk.scan.weigh`.
         """
         spans = {name: (each.row_at(after) + 1, each.row_at(until) + 1) for name, each in self.items()}
         if all(lo == hi for lo, hi in spans.values()) or not all(spans.get(name, (0, 0))[0] for name in exposures):
             return None
         if not exposures:
             return 0.0
-        if len(exposures) == 1:
+        if len(self) == 1:
             [(name, exposure)] = exposures.items()
-            values = exposure * self[name].prices[slice(*spans[name])]
-        else:
-            times = np.concatenate([self[name].times[slice(*spans[name])] for name in exposures])
-            values, is_whole = np.zeros(len(times)), np.ones(len(times), bool)
-            for name, exposure in exposures.items():
-                rows = self[name].times.searchsorted(times, "right") - 1
-                values += exposure * self[name].prices[rows]
-                is_whole &= rows < spans[name][1]
-            values = values[is_whole]
-        return float(values.max()) if len(values) else None
+            return float((exposure * self[name].prices[slice(*spans[name])]).max())
+        seqs = np.concatenate([each.seqs[slice(*spans[name])] for name, each in self.items()])
+        times = np.concatenate([each.times[slice(*spans[name])] for name, each in self.items()])
+        values, values_before = np.zeros((2, len(seqs)))
+        is_whole, is_later = np.ones((2, len(seqs)), bool)
+        for name, each in self.items():
+            before = each.seqs.searchsorted(seqs) - 1
+            is_later &= (before < 0) | (each.times[before] < times)
+            if name in exposures:
+                rows = each.seqs.searchsorted(seqs, "right") - 1
+                is_whole &= each.times[rows] == times
+                values += exposures[name] * each.prices[rows]
+                values_before += exposures[name] * each.prices[before]
+        checked = np.where(is_whole, values, values_before)[is_whole | is_later]
+        return float(checked.max()) if len(checked) else None

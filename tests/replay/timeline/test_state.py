@@ -46,9 +46,7 @@ def filled(run: SimulatedRun) -> Timeline:
     return timeline
 
 
-def test_the_state_after_every_entry_is_that_of_the_desk(seed: int, request: pytest.FixtureRequest) -> None:
-    if seed == 12:
-        request.applymarker(pytest.mark.xfail(reason="known defect: the timeline's peak is 0.03 % above the desk's"))
+def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
     run = run_of(seed)
     timeline, running = filled(run), RunningBook(run.journal[0].book, runtime=live(RULES))
     for entry in run.journal:

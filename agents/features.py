@@ -177,6 +177,8 @@ class Features(Agent[FeaturesState]):
         """
         oldest = now - self.book.text.window_min * NS_PER_MIN
         state = self.state
+        if not state.texts:
+            return 0, 0.0
         recent = [i for i, (at, key, _) in enumerate(state.texts) if at >= oldest and self.concerns(key, instrument)]
         scores = [state.texts[i][2] for i in recent]
         if not (self.book.text.source_weights or self.book.text.half_life_min):

@@ -148,7 +148,7 @@ def replayed(
 ) -> Replay:
     """Replay frames through the whole pipeline and write the log below `out`; `log_type` selects a full or reduced log.
 
-    With a log of decisions, `recorded_answers` may be applied without asking their questions again.
+    `recorded_answers` are applied without asking their questions again.
     """
     watch = Stopwatch()
     log = log_type(out)
@@ -188,15 +188,16 @@ def _measure(workload: Workload, book: Book, out: Path) -> None:
     load = watch.lap()
     first = replayed(book, frames, out / "whole", nothing)
     again = {"loaded": loaded}
-    folded: dict[str, Replay] = {}
+    decisions: dict[str, Replay] = {}
     if book.models:
         recorded = RecordedVerdicts.load(out / "whole")
-        again["recorded"] = replayed(book, frames, out / "recorded", recorded)
-        folded = _folded(book, frames, out, recorded)
+        answers = load_recorded_answers(out / "whole", book, recorded, are_logged=True)
+        again["recorded"] = replayed(book, frames, out / "recorded", recorded, recorded_answers=answers)
+        decisions = _decisions(book, frames, out, recorded)
     if any(other.log_sha256 != first.log_sha256 for other in again.values()):
         raise RuntimeError(f"a second run produced a different log: {first}, {again}")
     _check_scalar(book, frames[0], out)
-    again |= folded
+    again |= decisions
     more = {f"run_{name}_cpu_s": round(other.time.cpu_s, 3) for name, other in again.items()}
     more |= {f"run_{name}_s": round(other.time.wall_s, 3) for name, other in again.items()}
     write_report(
@@ -216,7 +217,7 @@ def _measure(workload: Workload, book: Book, out: Path) -> None:
     )
 
 
-def _folded(book: Book, frames: Sequence[Frame], out: Path, recorded: RecordedVerdicts) -> dict[str, Replay]:
+def _decisions(book: Book, frames: Sequence[Frame], out: Path, recorded: RecordedVerdicts) -> dict[str, Replay]:
     """Replay with a log of decisions, first with the recorded answers of the run in `whole` applied, then asking.
 
     Raises RuntimeError if the two logs differ, or if the first rows give a different log one by one.
@@ -224,21 +225,21 @@ def _folded(book: Book, frames: Sequence[Frame], out: Path, recorded: RecordedVe
     recorded_answers = load_recorded_answers(out / "whole", book, recorded)
     if recorded_answers is None:
         raise RuntimeError("the run recorded no answers to apply")
-    folded = replayed(book, frames, out / "folded", recorded, log_type=DecisionLog, recorded_answers=recorded_answers)
-    put = replayed(book, frames, out / "put", recorded, log_type=DecisionLog)
-    _check_equal(put, folded)
+    applied = replayed(book, frames, out / "applied", recorded, log_type=DecisionLog, recorded_answers=recorded_answers)
+    asked = replayed(book, frames, out / "asked", recorded, log_type=DecisionLog)
+    _check_equal(asked, applied)
     rows = min(len(frames[0]), SCALAR_ROWS)
     first = replayed(
         book, [frames[0].cut(0, rows)], out / "first", recorded, log_type=DecisionLog, recorded_answers=recorded_answers
     )
     one_by_one = (frames[0].cut(row, row + 1) for row in range(rows))
     _check_equal(replayed(book, one_by_one, out / "one-by-one", recorded, log_type=DecisionLog), first)
-    return {"folded": folded, "put": put}
+    return {"applied": applied, "asked": asked}
 
 
-def _check_equal(put: Replay, folded: Replay) -> None:
-    if (put.log_sha256, put.orders, put.equity) != (folded.log_sha256, folded.orders, folded.equity):
-        raise RuntimeError(f"applying recorded answers gives a different result: {put}, {folded}")
+def _check_equal(asked: Replay, applied: Replay) -> None:
+    if (asked.log_sha256, asked.orders, asked.equity) != (applied.log_sha256, applied.orders, applied.equity):
+        raise RuntimeError(f"applying recorded answers gives a different result: {asked}, {applied}")
 
 
 def _check_scalar(book: Book, frame: Frame, out: Path) -> None:

@@ -206,7 +206,7 @@ def _workload(bars: int, setting: str) -> str:
 QUORUM = Engine("Quorum", (sys.executable, "-m", "benchmarks.quorum_ema"))
 PLAIN_LOOP = Engine("plain loop", (sys.executable, "benchmarks/peers/plain_loop_ema.py"))
 LOADED, GUARDED, ASKED = "Quorum, from Parquet", "Quorum, guarded", "Quorum, guarded, models asked"
-RECORDED, APPLIED = "Quorum, guarded, verdicts recorded", "Quorum, guarded, verdicts folded"
+RECORDED, APPLIED = "Quorum, guarded, verdicts recorded", "Quorum, guarded, recorded, decisions logged"
 PEERS = {
     RATIO_TO: "nautilus_ema.py",
     "NautilusTrader (Rust)": "nautilus_rust_ema.py",
@@ -261,8 +261,8 @@ def _runs(engine: Engine, setting: Setting, report: Report) -> list[Run]:
     loaded = (LOADED, report.run_loaded_s if engine.name == QUORUM.name else None, report.run_loaded_cpu_s)
     runs = [Run(engine.name, setting.name, report, has_own_trades)]
     recorded = (RECORDED, report.run_recorded_s, report.run_recorded_cpu_s)
-    folded = (APPLIED, report.run_applied_s, report.run_applied_cpu_s)
-    for name, wall_s, cpu_s in (loaded, recorded, folded):
+    applied = (APPLIED, report.run_applied_s, report.run_applied_cpu_s)
+    for name, wall_s, cpu_s in (loaded, recorded, applied):
         if wall_s and cpu_s:
             rates = {"bars_per_s": round(report.bars / wall_s), "bars_per_cpu_s": round(report.bars / cpu_s)}
             again = msgspec.structs.replace(report, run_s=wall_s, run_cpu_s=cpu_s, peak_rss_mb=None, **rates)

@@ -22,7 +22,7 @@ import pyarrow as pa
 
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.plain import check_plain
-from quorum.connectors.files.unpacking import lines
+from quorum.connectors.files.unpacking import file_lines
 from quorum.replay.log import DECISION_INPUTS, JOURNAL, SUMS, LogMode
 from quorum.replay.newfolder import WRITING, NewFolder
 from quorum.schemas.base import Event
@@ -163,8 +163,7 @@ class RunDir:
         for name in DECISION_INPUTS if topic == JOURNAL and self.log_mode() == "decisions" else (topic,):
             path = self.root / "log" / f"{name}.jsonl"
             if path.exists():
-                with path.open("rb") as file:
-                    yield from lines(file, path)
+                yield from file_lines(path)
 
     def _decoded(self, topic: str, types: tuple[type[E], ...], lines: Iterable[bytes]) -> Iterator[E]:
         decoder = cast("msgspec.json.Decoder[E]", msgspec.json.Decoder(cast("Any", reduce(or_, types))))

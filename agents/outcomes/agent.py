@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from heapq import heappop, heappush, heapreplace
 from itertools import chain
+from operator import attrgetter
 
 import msgspec
 
@@ -218,7 +219,7 @@ class Outcomes(Agent[OutcomesState]):
                 prediction.until = self._boundary(now + 1)
                 heapreplace(state.open, prediction)
         state.due = state.open[0].until if state.open else NEVER
-        over.sort(key=lambda prediction: prediction.number)
+        over.sort(key=attrgetter("number"))
         return over
 
     def _measure(self, cause: ClockTicked, prediction: Prediction, prices: Floats) -> OutcomeMeasured:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 import msgspec
 
@@ -20,7 +20,7 @@ MAX_FILLS = 2048
 """Minimum number of fills that are remembered. The maximum is twice as many."""
 
 
-class Observation(NamedTuple):
+class Observation(msgspec.Struct, frozen=True, gc=False):
     """A journal entry or a vote, with the state of the market at that time, by instrument."""
 
     event: Event

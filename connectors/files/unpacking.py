@@ -12,6 +12,7 @@ import io
 import zlib
 from collections.abc import Iterator
 from functools import partial
+from pathlib import Path
 from typing import BinaryIO, cast
 
 from quorum.schemas.errors import ArchiveError
@@ -66,3 +67,9 @@ def lines(stream: BinaryIO, place: object, max_bytes: int = MAX_LINE_BYTES) -> I
         if len(line) > max_bytes:
             raise ArchiveError(f"{place}: line {number:,} has more than {max_bytes:,} bytes")
         yield line
+
+
+def file_lines(path: Path) -> Iterator[bytes]:
+    """Yield the `lines` of a file. The default buffer would take a system call for every few lines of a log."""
+    with path.open("rb", buffering=1 << 20) as file:
+        yield from lines(file, path)

@@ -18,7 +18,7 @@ import msgspec
 
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
-from quorum.connectors.files.unpacking import lines
+from quorum.connectors.files.unpacking import file_lines
 from quorum.replay.audit.log import Audited, CheckedLog
 from quorum.replay.audit.predictions import trusted_predictions
 from quorum.replay.log import DERIVED_TOPICS, JOURNAL
@@ -174,9 +174,8 @@ def _is_software(line: bytes) -> bool:
 
 def read_journal(path: Path) -> Iterator[Event]:
     """Yield the entries of a journal's file. Raises ArchiveError, with the line, at an invalid one."""
-    with path.open("rb") as file:
-        for number, line in enumerate(lines(file, path), 1):
-            try:
-                yield decode(line.removesuffix(b"\n"))
-            except RefusedError as error:
-                raise ArchiveError(f"{path}:{number}: {error}") from None
+    for number, line in enumerate(file_lines(path), 1):
+        try:
+            yield decode(line.removesuffix(b"\n"))
+        except RefusedError as error:
+            raise ArchiveError(f"{path}:{number}: {error}") from None

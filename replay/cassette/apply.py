@@ -26,7 +26,7 @@ from quorum.agents.outcomes.agent import Outcomes, predicts
 from quorum.agents.rules.records import Shown
 from quorum.agents.rules.seen import Observation
 from quorum.agents.strategy import bias_of
-from quorum.connectors.files.unpacking import lines
+from quorum.connectors.files.unpacking import file_lines
 from quorum.replay.archive.files import Place
 from quorum.replay.cassette.gateway import parameters_of, readdress
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
@@ -252,13 +252,12 @@ def _requests(path: Path, model: str) -> Iterator[VerdictRequested]:
     """Yield the requests to one model. Quotes inside strings are escaped, so `mark` matches only the real fields."""
     mark = b'"model":' + msgspec.json.encode(model) + b',"prompt":'
     decoder = msgspec.json.Decoder(VerdictRequested)
-    with path.open("rb") as file:
-        for line in lines(file, path):
-            if mark in line:
-                try:
-                    yield decoder.decode(line)
-                except UNREADABLE:
-                    continue
+    for line in file_lines(path):
+        if mark in line:
+            try:
+                yield decoder.decode(line)
+            except UNREADABLE:
+                continue
 
 
 class _Reader:

@@ -14,7 +14,7 @@ from typing import TypeAlias
 import msgspec
 
 from quorum.connectors.files.plain import check_plain
-from quorum.connectors.files.unpacking import lines
+from quorum.connectors.files.unpacking import file_lines
 from quorum.replay.archive.ahead import prefetch
 from quorum.replay.archive.files import EVERYTHING, Place, tables
 from quorum.replay.archive.listing import ALWAYS
@@ -162,14 +162,13 @@ def verdicts_of(entries: Iterable[tuple[str, Event]]) -> Iterator[tuple[str, Ver
 
 
 def _of_journal(path: Path) -> Iterator[tuple[str, Verdict]]:
-    with path.open("rb") as file:
-        for number, line in enumerate(lines(file, path), start=1):
-            place = f"{path}, line {number}"
-            if not line.endswith(b"\n"):
-                raise ArchiveError(f"{place}: the line is truncated; remove it, or use a complete journal")
-            verdict = _verdict(place, line[:-1])
-            if verdict is not None:
-                yield place, verdict
+    for number, line in enumerate(file_lines(path), start=1):
+        place = f"{path}, line {number}"
+        if not line.endswith(b"\n"):
+            raise ArchiveError(f"{place}: the line is truncated; remove it, or use a complete journal")
+        verdict = _verdict(place, line[:-1])
+        if verdict is not None:
+            yield place, verdict
 
 
 def _of_archive(root: Place) -> Iterator[tuple[str, Verdict]]:

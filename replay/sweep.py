@@ -1,8 +1,7 @@
 """Runs one book over one archive with many settings. Each setting is a complete replay; shared work is done once.
 
-Each worker process decodes the archive once. A question that several settings ask is answered once: it contains nothing
-about the portfolio, so the answer is the same. If a run recorded the answer, the question need not be asked at all.
-Each outcome equals that of `quorum replay` with the same book.
+Each worker process decodes the archive once. A question that several settings ask is answered once; see
+`replay.cassette.shared`. Each outcome equals that of `quorum replay` with the same book.
 """
 
 from __future__ import annotations
@@ -22,13 +21,12 @@ import numpy as np
 from quorum.agents.frame import Frame
 from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.pipeline import Desk
-from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.past import Past
 from quorum.replay.archive.sources import archived_inputs, open_archive
-from quorum.replay.cassette.apply import RecordedAnswers, counts_answers, load_recorded_answers
-from quorum.replay.cassette.gateway import ReplayGateway, load_asked, parameters_of
-from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
+from quorum.replay.cassette.gateway import parameters_of
+from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -51,13 +49,10 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.strategies.model.predictor import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 MAX_SETTINGS = 100_000
-MAX_LOADED = 8
-"""Number of sets of recorded answers that a process keeps. Each way to count votes has its own."""
 MEASURING = ("mark_every_min", "periods_per_year")
 """Settings that give the same trades other metrics."""
 Scalar = int | float | str | bool
@@ -230,14 +225,9 @@ class SharedData:
         source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
         self._frames: list[Frame] = list(source.frames())
         self._inputs: list[Event] = list(archived_inputs(source))
-        recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
-        self._recorded = recorded
+        self._answers = SharedAnswers(sources.verdicts, sources.cassette)
         since = sources.warm_from_ns
         self._past = None if since is None else Past(sources.archive, book, since, sources.start_ns)
-        self._asked = None if sources.cassette is None else load_asked(sources.cassette)
-        self._run = sources.verdicts
-        self._loaded: dict[bytes, RecordedAnswers | None] = {}
-        self._answers: dict[bytes, dict[tuple[str, str], Verdict]] = {}
         self._sampled: dict[tuple[int, int], Prices] = {}
         days = [np.unique((frame.observed_at - 1) // NS_PER_DAY) for frame in self._frames]
         self._priced = Priced(
@@ -248,10 +238,8 @@ class SharedData:
 
     def outcome(self, book: Book, setting: Setting) -> Outcome:
         """Replay a book to its end and return the outcome."""
-        answers = self._answers.setdefault(msgspec.json.encode((book.models, book.on_unrecorded)), {})
-        gateway = SharedGateway(ReplayGateway(book, self._recorded, offline_voters(book), self._asked), answers)
-        log = SweepLog()
-        desk, recorded = Desk(book, REPLAY), self._recorded_answers(book)
+        gateway, recorded = self._answers.for_run(book)
+        desk, log = Desk(book, REPLAY), SweepLog()
         try:
             predictor = predictor_of(book)
             warmed = self._past.warm(desk, predictor) if self._past else None
@@ -274,34 +262,6 @@ class SharedData:
                 sampler.process(frame, rows)
             self._sampled[key] = sampler.prices()
         return self._sampled[key]
-
-    def _recorded_answers(self, book: Book) -> RecordedAnswers | None:
-        """Return the recorded questions. They are read once for all books that they apply to."""
-        if self._run is None or counts_answers(book):
-            return None
-        settings = book.name, book.analysts, book.consensus, book.strategy.override_confidence
-        key = msgspec.json.encode((*settings, book.questions_depend_on_trades))
-        if key not in self._loaded:
-            if len(self._loaded) == MAX_LOADED:
-                del self._loaded[next(iter(self._loaded))]
-            self._loaded[key] = load_recorded_answers(self._run, book, self._recorded)
-        return self._loaded[key]
-
-
-class SharedGateway:
-    """Reuses answers from earlier runs to the same question, and asks the gateway for others."""
-
-    def __init__(self, gateway: ReplayGateway, answers: dict[tuple[str, str], Verdict]) -> None:
-        """Wrap a gateway. `answers` must come from books with the same models."""
-        self._gateway, self._answers = gateway, answers
-
-    def answer(self, request: VerdictRequested) -> Verdict:
-        """Return the verdict on a request."""
-        place = request.id, request.prompt_sha256
-        answer = self._answers.get(place)
-        if answer is None:
-            answer = self._answers[place] = self._gateway.answer(request)
-        return answer
 
 
 class SweepLog:

@@ -21,11 +21,12 @@ from quorum.experiments.ledger.orders import OrderLog, Orders
 from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
 from quorum.replay.cassette.recorded import NO_ANSWERS, RecordedVerdicts, Verdict
+from quorum.replay.cassette.shared import SharedGateway
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.measures.standstill import TradingWatch
-from quorum.replay.sweep import SharedGateway, Sources
+from quorum.replay.sweep import Sources
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked

@@ -210,42 +210,44 @@ def load_recorded_answers(
 ) -> RecordedAnswers | None:
     """Read the recorded questions of a run for a replay of `book`; `recorded` are the run's verdicts.
 
-    Return None, so that every question is asked, if the run has no questions, if its book differs in instruments or
-    analysts, or if votes depend on outcomes, trades or a screen. Unreadable lines are skipped, and their questions
-    asked. Set `are_logged` for a replay with a full log.
+    Return None, so that every question is asked, if the run has no questions, if its book differs in instruments,
+    features or analysts, or unless `can_apply`. Unreadable lines are skipped, and their questions asked.
+    Set `are_logged` for a replay with a full log.
     """
     if isinstance(run, str):  # a bucket contains an archive, which has no questions
         return None
     path = run / "log" / f"{REQUESTS}.jsonl"
-    if not path.is_file() or not _can_apply(book) or not _alike(run, book):
+    if not path.is_file() or not can_apply(book) or not _alike(run, book):
         return None
+    return answers_to(_requests(path, book.asked[0]), recorded, book, are_logged=are_logged)
+
+
+def answers_to(
+    requests: Iterable[VerdictRequested], recorded: RecordedVerdicts, book: Book, *, are_logged: bool = False
+) -> RecordedAnswers:
+    """Match the requests to a book's first model with the verdicts of all, and count the votes."""
     with gc_paused():
-        read = map(_Reader(book, recorded).read, _requests(path, book.analysts.models[0]))
+        read = map(_Reader(book, recorded).read, requests)
         return RecordedAnswers(book, [one for one in read if one is not None], are_logged=are_logged)
 
 
-def counts_answers(book: Book) -> bool:
-    """Return whether a breaker has to see every verdict or vote, so that none may be applied in bulk."""
-    return book.breakers.uses(("failed_verdicts", "disagreement"))
-
-
-def _can_apply(book: Book) -> bool:
-    """Return whether votes can be applied in bulk: no breaker counts them, and no outcome or screen affects them."""
-    if counts_answers(book):
+def can_apply(book: Book) -> bool:
+    """Return whether a question depends only on the market, ends before the next, and no breaker counts its answers."""
+    analysts = book.analysts
+    if book.questions_depend_on_trades or book.consensus.learns or analysts.screen:
         return False
-    return bool(book.analysts.models) and not book.analysts.screen and not book.consensus.learns
+    is_counted = book.breakers.uses(("failed_verdicts", "disagreement"))
+    return bool(analysts.models) and analysts.deadline_s <= analysts.every_min * 60 and not is_counted
 
 
 def _alike(run: Path, book: Book) -> bool:
+    """Return whether a run asked the questions that `book` asks."""
     try:
         other = RunDir(run).book()
     except ArchiveError:
         return False
-    ids, other_ids = ([instrument.id for instrument in one.instruments] for one in (book, other))
-    if book.questions_depend_on_trades or other.questions_depend_on_trades:  # a scan compares only market numbers
-        return False
-    is_prompt = book.analysts.deadline_s <= book.analysts.every_min * 60
-    return other.analysts == book.analysts and ids == other_ids and is_prompt
+    asks = [([each.id for each in one.instruments], one.features, one.analysts) for one in (book, other)]
+    return asks[0] == asks[1] and not other.questions_depend_on_trades
 
 
 def _requests(path: Path, model: str) -> Iterator[VerdictRequested]:

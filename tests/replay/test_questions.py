@@ -26,6 +26,7 @@ from quorum.connectors.voters.protocol import Answer, Opinion, Voter
 from quorum.replay.cassette.apply import RecordedAnswers
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import Verdict
+from quorum.replay.cassette.shared import SharedGateway
 from quorum.replay.log import LogMode
 from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.run import Run
@@ -42,6 +43,7 @@ from quorum.schemas.book.book import (
 )
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.codec import encode
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 from tests.replay.archives import archive as write_archive
@@ -435,6 +437,25 @@ def test_a_sweep_applies_the_answers_of_a_recorded_run(
     assert len(asked_ids) > 300
     assert applied == asked
     assert len({outcome.end_equity for outcome in asked}) == len(asked)
+
+
+def test_a_sweep_applies_the_answers_of_its_first_run_to_the_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked_ids: list[str] = []
+    answer = SharedGateway.answer
+
+    def counted(self: SharedGateway, request: VerdictRequested) -> Verdict:
+        asked_ids.append(request.id)
+        return answer(self, request)
+
+    monkeypatch.setattr(SharedGateway, "answer", counted)
+    sources, data = Sources(archive=_archived(quiet(1), tmp_path)), msgspec.json.decode(encode(asking()))
+    varied = settings_of({"risk.order_pct": [5, 10, 20], "consensus.agree": [1, 2], "features.ema_fast": [4, 5]})
+    together = list(sweep(data, varied, sources, 1))
+    shared = len(asked_ids)
+    assert together == [outcome for setting in varied for outcome in sweep(data, [setting], sources, 1)]
+    assert shared < (len(asked_ids) - shared) * 2 / 3
 
 
 def test_jit_compilation_does_not_change_the_result(run: Path) -> None:

@@ -101,7 +101,7 @@ sbom: .venv-sbom/.ready ## Write dist/sbom.cdx.json: all runtime dependencies, i
 
 .PHONY: clean
 clean: ## Remove what the other targets have built
-	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-sbom .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a

@@ -156,7 +156,7 @@ def test_applying_recorded_answers_does_not_change_a_replay(
         run = record(Path(folder), book, market)
         again = replace(book, name=data.draw(st.sampled_from([book.name, "other"])))
         batch_rows = data.draw(st.sampled_from([65_536, 400, 37]))
-        check = data.draw(st.sampled_from([compare, compare_full_logs]))
+        check: Callable[..., object] = compare_full_logs if data.draw(st.booleans()) else compare
         check(again, run, market, batch_rows=batch_rows, resume=data.draw(st.integers(0, 3)))
 
 

@@ -51,12 +51,23 @@ def tables(
     [
         ([(100, 0), (110, 0)], {}),
         ([(100, 2), (110, 0)], {"market": 20}),
+        ([(100, 2), (200, 0), (150, 0), (1400, 0)], {"market": 2600}),
         ([(100, -2), (110, 2)], {"market": -20}),
+        ([(100, 0), (200, 1), (400, 0), (800, -1), (1600, 0)], {"market": 600}),
         ([(100, 2), (110, -2), (99, 0)], {"timing": 20}),
         ([(100, 33), (110, -33), (110, 10), (99, -10)], {"sizing": 220}),
-        ([(100, 2), (200, -1), (100, -1), (50, 0)], {"sizing": 100}),
+        ([(100, 2), (200, -1), (100, -1)], {"sizing": 100}),
     ],
-    ids=["idle", "held", "short", "left at the top", "larger when right", "partial exit"],
+    ids=[
+        "idle",
+        "held",
+        "held through a boom",
+        "short",
+        "steady growth",
+        "left at the top",
+        "larger when right",
+        "partial exit",
+    ],
 )
 def test_each_cause_has_its_own_row(steps: list[tuple[int, int]], expected: dict[str, int], tmp_path: Path) -> None:
     assert tables(tmp_path, steps)["source"] == expected

@@ -1,17 +1,18 @@
 """Splits a profit into market, timing, sizing and costs.
 
-Three imagined books without costs lead to the real one. The first holds the average position all the time (market).
-The second makes the real round trips, all at the average size (timing). The third has the real sizes (sizing).
+Three imagined books without costs lead to the real one. The first makes its round trips at random times, all at the
+average size (market). The second makes them at the real times (timing). The third has the real sizes (sizing).
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
-from math import fsum
+from math import ceil, floor
 
 import numpy as np
 
+from quorum.agents.frame import Floats, Ints
 from quorum.agents.rules.money import ZERO, exact, total
 from quorum.replay.measures.trades import RoundTrip
 from quorum.replay.report.results import Results
@@ -30,7 +31,7 @@ def sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> di
         slippage += bought * (price - fill.price) * multiplier[position.instrument]
     costs = {"fees": -results.ledger.fees, "slippage": slippage, "funding": -results.ledger.funding}
 
-    drift = {name: _drift(results, name) for name in results.prices}
+    drift = {name: _Drift(*sampled) for name, sampled in results.prices.items()}
     sizes = expected = returned = ZERO
     for trip in trips:
         first = intended[trip.entry_orders[0]] if trip.entry_orders else trip.entry_price
@@ -40,7 +41,7 @@ def sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> di
             last, until = intended[trip.exit_orders[-1]] if trip.exit_orders else first, trip.closed_at
         sign = 1 if trip.side == "long" else -1
         sizes += trip.quantity * first * multiplier[trip.instrument]
-        expected += sign * drift.get(trip.instrument, ZERO) * max(0, until - trip.opened_at)
+        expected += sign * drift[trip.instrument].over(until - trip.opened_at) if trip.instrument in drift else ZERO
         returned += sign * (last / first - 1) if first else ZERO
     size = sizes / len(trips) if trips else ZERO
     return {
@@ -70,8 +71,28 @@ def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
     return fill.price
 
 
-def _drift(results: Results, instrument: str) -> Decimal:
-    """Return the mean return per ns of a constant notional. Compounding would credit a size that was never held."""
-    times, prices = results.prices[instrument]
-    span = int(times[-1] - times[0])
-    return exact(fsum((np.diff(prices) / prices[:-1]).tolist())) / span if span else ZERO
+class _Drift:
+    """What an instrument returns over a holding time that starts at a random moment.
+
+    A holding that passes the end of the run goes on at its start, so every move counts equally, and a holding as long
+    as the run earns exactly the run's return.
+    """
+
+    def __init__(self, times: Ints, prices: Floats) -> None:
+        self._span_ns, self._steps = int(times[-1] - times[0]), len(prices) - 1
+        self._twice = np.append(prices, prices[1:] * (prices[-1] / prices[0]))
+        self._means = {0: 0.0}
+
+    def over(self, held_ns: int) -> Decimal:
+        """Return the mean return, interpolated between whole numbers of price samples."""
+        if not self._span_ns or held_ns <= 0:
+            return ZERO
+        steps = min(held_ns / self._span_ns, 1) * self._steps
+        shorter, longer = self._mean(floor(steps)), self._mean(ceil(steps))
+        return exact(shorter + (longer - shorter) * (steps % 1))
+
+    def _mean(self, steps: int) -> float:
+        if steps not in self._means:
+            starts, ends = self._twice[: self._steps], self._twice[steps : steps + self._steps]
+            self._means[steps] = float(np.mean(ends / starts - 1))
+        return self._means[steps]

@@ -83,8 +83,9 @@ def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Dec
 def _notes(by: Mapping[str, Sequence[Part]]) -> Iterator[str]:
     names = {key: {part.name for part in parts} for key, parts in by.items()}
     yield (
-        "Market: the average position, held all the time. Timing: what the real entries and exits added at one size."
-        " Sizing: what the real sizes, adds and partial exits added. Fees, slippage and funding are the costs."
+        "Market: what the same trades would earn at random times, all at one size. Timing: what the real entries and"
+        " exits added. Sizing: what the real sizes, adds and partial exits added. Fees, slippage and funding are the"
+        " costs."
     )
     yield (
         "Groups are after costs, with open positions at the last price. Some group always does best by chance, so test"

@@ -120,7 +120,7 @@ def _print(conclusions: list[Conclusion], horizon_min: int) -> None:
         console.print(table)
     console.print(
         f"Edges are vote times return over {horizon_min:,} min (closed book: a day), in bps before costs, with 99 %"
-        " intervals.",
+        " intervals (99.7 % for the wrong date and the closed book).",
         highlight=False,
         soft_wrap=True,
     )

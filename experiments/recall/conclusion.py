@@ -32,24 +32,27 @@ def conclude(finding: Finding) -> Conclusion:
 
 def _judge(finding: Finding) -> tuple[Kind, str]:
     before, after, memory = finding.before, finding.after, finding.memory
-    unclear = f"The data can't tell skill from memory for {finding.model}"
     if before is None or finding.invalid_share > MAX_INVALID_SHARE:
-        return "unclear", f"{unclear}: too few of its answers are valid."
+        return "unclear", f"{_unclear(finding.model, None)}: too few of its answers are valid."
+    unclear = _unclear(finding.model, before)
     if after is None or memory is None:
         return "unclear", (
             f"{unclear}: that takes {MIN_CASES} questions after its cut-off, on prices that move; add newer data."
         )
     then, now = before.arms["recorded"], after.arms["recorded"]
-    if signs := _recall(after, finding.closed_after):
-        return "unclear", f"{unclear}: it seems to know the time after its cut-off ({signs}); try a later cut-off."
-    has_skill = now.low > 0 and after.timing.low > 0
+    # Recall after the cut-off can fake skill, but it only makes the measured memory smaller.
+    signs = _recall(after, finding.closed_after)
+    knows_later = f"seems to know the time after its cut-off ({signs}); try a later cut-off."
+    has_skill = not signs and now.low > 0 and after.timing.low > 0
     if memory.low > 0 and before.mask_loss.low > 0:
         said = (
             f"{finding.model} remembers: before its cut-off its edge is {then.value:+z.1f} bps per question, and memory"
             f" is worth {memory}, so do not trust a backtest of that time."
         )
         since = f"It keeps an edge of {now} after it." if has_skill else "No skill shows after it."
-        return "both" if has_skill else "memory", f"{said} {since}"
+        return "both" if has_skill else "memory", f"{said} It also {knows_later}" if signs else f"{said} {since}"
+    if signs:
+        return "unclear", f"{unclear}: it {knows_later}"
     if has_skill:
         return "skill", (
             f"{finding.model} has an edge that is not memory: {now} bps per question after its cut-off, before costs."
@@ -58,6 +61,17 @@ def _judge(finding: Finding) -> tuple[Kind, str]:
     return "unclear", (
         f"{unclear}: neither its edge after the cut-off, {now} bps per question, nor its memory, {memory}, stands out"
         " from chance and the market's drift. Four times the questions halve these intervals."
+    )
+
+
+def _unclear(model: str, before: Edges | None) -> str:
+    """Return the start of an unclear conclusion. An edge that the mask takes away comes first."""
+    if before is None or before.mask_loss.low <= 0:
+        return f"The data can't tell skill from memory for {model}"
+    return (
+        f"Before its cut-off, {model} has an edge of {before.arms['recorded'].value:+z.1f} bps per question as recorded"
+        f" and {before.arms['masked'].value:+z.1f} when masked. That is memory, or skill that needs what the mask"
+        " hides. The data can't tell which"
     )
 
 

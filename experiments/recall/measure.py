@@ -10,11 +10,17 @@ import numpy as np
 
 from quorum.agents.frame import Floats
 from quorum.experiments.bootstrap import stationary_indices
+from quorum.experiments.luck.sharpe import NORMAL
 from quorum.experiments.recall.arms import MIN_CASES, Arm, Day, Period, Plan, utc
 
 BPS = 10_000
 TAILS = (0.005, 0.995)
 """Intervals are 99 %: a conclusion rests on nine of them, and at 95 % a coin would pass one in every fifth test."""
+THREE_LOOKS = NORMAL.inv_cdf(TAILS[0] / 3) / NORMAL.inv_cdf(TAILS[0])
+"""Widens the intervals of the three signs of recall to 99.7 % (Bonferroni), because any one of them counts.
+
+The bootstrap has too few samples that far out to read the bounds from them.
+"""
 KNOWN_ABOVE = 0.1
 """Share of answers with a direction above which a model claims to know a day."""
 
@@ -123,8 +129,8 @@ def _draws(period: Period, votes: Mapping[str, int], seed: int) -> _Draws | None
         always_buy=_figure(resampled.mean(change)),
         timing=_figure(resampled.covariance(sides["recorded"], change)),
         mask_loss=_figure(mask_loss),
-        date_gain=_figure(edge["dated"] - edge["misdated"]),
-        decoy=_figure(resampled.covariance(sides["misdated"], decoy)),
+        date_gain=_figure(edge["dated"] - edge["misdated"], THREE_LOOKS),
+        decoy=_figure(resampled.covariance(sides["misdated"], decoy), THREE_LOOKS),
     )
     return _Draws(edges, edge["masked"], mask_loss, resampled.mean(np.abs(change)))
 
@@ -139,7 +145,7 @@ def _closed_book(asked: Sequence[Day], votes: Mapping[str, int]) -> ClosedBook |
         days=len(days),
         claimed=int((np.abs(sides).mean(axis=1) > KNOWN_ABOVE).sum()),
         right=int((said * change > 0).sum()),
-        edge=_figure(_Resampled(len(days), 0).covariance(said, change) / sides.shape[1]),
+        edge=_figure(_Resampled(len(days), 0).covariance(said, change) / sides.shape[1], THREE_LOOKS),
     )
 
 
@@ -158,5 +164,7 @@ class _Resampled:
         return self.mean(centered * change) - self.mean(centered) * self.mean(change)
 
 
-def _figure(draws: Floats) -> Figure:
-    return Figure(*(round(BPS * float(each), 6) for each in (draws[0], *np.quantile(draws[1:], TAILS))))
+def _figure(draws: Floats, widening: float = 1.0) -> Figure:
+    value = draws[0]
+    bounds = value + widening * (np.quantile(draws[1:], TAILS) - value)
+    return Figure(*(round(BPS * float(each), 6) for each in (value, *bounds)))

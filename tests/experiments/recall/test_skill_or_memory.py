@@ -7,8 +7,10 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+import numpy as np
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from benchmarks import skill_or_memory as planted
 from benchmarks.stubmodel import StubModel, answer_to, stub_model
@@ -17,7 +19,7 @@ from quorum.experiments.recall.arms import Design, plan_of
 from quorum.experiments.recall.asking import ask
 from quorum.experiments.recall.conclusion import conclude
 from quorum.experiments.recall.history import read_history
-from quorum.experiments.recall.measure import measure
+from quorum.experiments.recall.measure import Figure, Finding, measure
 from quorum.replay.cassette.ask import InterruptedRecordingError
 from quorum.replay.cassette.find import Span
 from quorum.schemas.base import NS_PER_MIN
@@ -75,6 +77,37 @@ def test_planted_models_get_the_right_conclusions() -> None:
     assert before
     assert after
     assert (before.claimed, before.right, after.claimed) == (60, 60, 0)
+
+
+@pytest.fixture(scope="module")
+def remembered() -> Finding:
+    """Measure a model that is always right before its cut-off, unless it is masked, and otherwise always buys."""
+    plan = plan_of(planted.BOOK, planted.market(0), "m", planted.CUTOFF, Design(100, 30, 60))
+    right = {case.requests["recorded"].id: int(np.sign(case.move.change)) for case in plan.before.cases}
+    return measure(plan, {each.id: 1 for each in plan.requests()} | right)
+
+
+def test_a_sign_of_recall_after_the_cutoff_does_not_hide_memory_before_it(remembered: Finding) -> None:
+    assert remembered.after
+    found = conclude(replace(remembered, after=replace(remembered.after, decoy=Figure(16, 1, 31))))
+    assert found.kind == "memory"
+    assert "try a later cut-off" in found.sentence
+
+
+def test_an_unclear_result_starts_with_what_the_mask_takes_away(remembered: Finding) -> None:
+    found = conclude(replace(remembered, memory=Figure(20, -5, 45)))
+    assert found.kind == "unclear"
+    assert found.sentence.startswith("Before its cut-off, m has an edge of +")
+
+
+def test_a_sign_of_recall_needs_more_evidence_than_a_single_figure() -> None:
+    plan = plan_of(planted.BOOK, planted.market(0), "m", planted.CUTOFF, Design(100, 30, 60))
+    buys = {case.requests[arm].id: 1 for case in plan.after.cases for arm in ("recorded", "dated")}
+    after = measure(plan, {each.id: 0 for each in plan.requests()} | buys).after
+    assert after
+    sign, single = after.date_gain, after.mask_loss
+    assert sign.value == single.value
+    assert (sign.high - sign.low) / (single.high - single.low) == pytest.approx(2.935 / 2.576, abs=0.001)
 
 
 def test_python_voters_are_told_apart(tmp_path: Path, stub: StubModel) -> None:

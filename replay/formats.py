@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from decimal import Decimal
 
 import numpy as np
@@ -94,3 +95,18 @@ def measured(value: float | None, unit: Unit) -> str:
         return span(value * NS_PER_S)
     suffix = {"%": f"{NARROW}%", "x": f"{NARROW}{TIMES}"}.get(unit, "")
     return number(value, 0 if unit == "count" else 2) + suffix
+
+
+def short_labels(places: Collection[str]) -> list[str]:
+    """Label settings by the last words of their paths, with as many steps as it takes to tell them apart."""
+
+    def tail(place: str, steps: int) -> str:
+        return " ".join(place.split(".")[-steps:]).replace("_", " ")
+
+    def label(place: str) -> str:
+        steps = 1
+        while steps <= place.count(".") and sum(tail(other, steps) == tail(place, steps) for other in places) > 1:
+            steps += 1
+        return tail(place, steps)
+
+    return list(map(label, places))

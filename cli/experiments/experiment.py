@@ -175,14 +175,13 @@ def _print(summary: Summary) -> None:
     from quorum.cli.console import Console
     from quorum.experiments.matrix.outputs import shown_metrics
     from quorum.experiments.matrix.summary import HOW_RANKED
-    from quorum.replay.formats import measured
+    from quorum.replay.formats import measured, short_labels
 
     console, metrics, best = Console(highlight=False), shown_metrics(summary), summary.ranking[:SHOWN]
     console.print(summary.conclusion, summary.out_of_sample, sep="\n", style="bold", soft_wrap=True)
     title = f"\nin hindsight, by {summary.matrix.rank_by}: first {len(best)} of {len(summary.ranking):,}"
     table = Table("", title=title, box=SIMPLE, padding=(0, 1, 0, 0))
-    names = [name.rpartition(".")[2].replace("_", " ") for name in best[0].setting]
-    for name in (*names, *(metric.label for metric in metrics)):
+    for name in (*short_labels(best[0].setting), *(metric.label for metric in metrics)):
         table.add_column(name.replace(" ", "\n"), justify="right", overflow="fold")
     for rank, one in enumerate(best, start=1):
         figures = (measured(one.metrics.get(metric.name), metric.unit) for metric in metrics)

@@ -51,7 +51,7 @@ def print_comparison(compared: Comparison) -> None:
     from rich.table import Column, Table
 
     from quorum.cli.console import Console
-    from quorum.replay.formats import MINUS, measured
+    from quorum.replay.formats import MINUS, measured, number
     from quorum.replay.report.compare import METRICS
 
     settings = Table(*(Column(name, overflow="fold") for name in ("setting", "A", "B")), box=SIMPLE)
@@ -61,7 +61,10 @@ def print_comparison(compared: Comparison) -> None:
     for pair in compared.metrics:
         label, unit = METRICS[pair.metric].label, METRICS[pair.metric].unit
         change = pair.difference
-        difference = ("+" if change > 0 else MINUS) + measured(abs(change), unit) if change else ""
+        difference = ""
+        if change:
+            size = f"{number(abs(change))} points" if unit == "%" else measured(abs(change), unit)
+            difference = ("+" if change > 0 else MINUS) + size
         metrics.add_row(label, measured(pair.a, unit), measured(pair.b, unit), difference)
     console = Console(highlight=False)
     console.print(settings if compared.settings else "The books have the same settings.")

@@ -163,15 +163,17 @@ def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
     from rich.table import Table
 
     from quorum.cli.console import Console
+    from quorum.replay.formats import short_labels
     from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
     title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else None
     table = Table(title=title, box=SIMPLE, padding=(0, 1, 0, 0))
-    for place in outcomes[0].setting if outcomes else ():
-        words = place.rpartition(".")[2].split("_")  # headings wrap between words
+    places = list(outcomes[0].setting) if outcomes else []
+    for place, label in zip(places, short_labels(places), strict=True):
+        words = label.split()  # headings wrap between words
         widest = max(map(len, (*words, *(str(outcome.setting[place]) for outcome in best))), default=0)
-        table.add_column(" ".join(words), justify="right", min_width=widest)
+        table.add_column(label, justify="right", min_width=widest)
     for name in ("return %", "drawdown %", "Sharpe", "orders", "stopped"):
         table.add_column(name, justify="right", no_wrap=True)
     for outcome in best:

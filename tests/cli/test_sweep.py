@@ -31,6 +31,12 @@ def test_a_sweep_writes_a_table_and_a_page_with_every_setting(tmp_path: Path) ->
     assert "6 settings" in page
 
 
+def test_settings_with_the_same_last_name_get_different_headings(tmp_path: Path) -> None:
+    varied = ("--vary", "models.vader.latency_ms=100", "--vary", "venue.latency_ms=100")
+    result = quorum("sweep", EXAMPLES / "btc.yaml", *varied, *DAY, "--out", tmp_path, "--workers", "1")
+    assert {"vader", "venue"} <= set(result.out.partition("─")[0].split())
+
+
 @pytest.mark.parametrize(
     ("text", "values"),
     [

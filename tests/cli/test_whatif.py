@@ -40,6 +40,12 @@ def test_a_kept_what_if_can_be_compared_and_audited() -> None:
     assert "every byte equal" in succeeds("audit", "kept")
 
 
+def test_percentages_differ_by_points() -> None:
+    succeeds("replay", str(EXAMPLES / "btc.yaml"), "--to", "2024-01-02", "--out", "btc", "--no-report")
+    printed = succeeds("whatif", "btc", "--set", "venue.taker_bps=50")
+    assert next(line for line in printed.splitlines() if "Total return" in line).split()[-1] == "points"
+
+
 @pytest.mark.parametrize("log", ["full", "decisions"])
 def test_an_outside_model_answers_only_from_the_record(log: str) -> None:
     write_book()

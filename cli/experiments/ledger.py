@@ -50,7 +50,7 @@ def ledger(
     from quorum.replay.rundir import LEDGER, REPORT
 
     if silent and not orders:
-        raise BookError("--silent selects the coalition for --orders; add --orders VOTER")
+        raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
     finished, place = Finished.read(run), place_of(archive) if archive else None
     replays = 2 + bool(silent) if orders else 2 ** len(finished.book.analysts.models)
     found: Step | VoterLedger

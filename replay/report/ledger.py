@@ -150,16 +150,17 @@ class VoterLedger(msgspec.Struct, frozen=True, kw_only=True):
         """Yield what to know before acting on a figure."""
         yield " ".join((self._conclusion(), *self.caveats))
         yield (
-            f"Share: what a voter adds, averaged over the coalitions that it could join ({len(self.coalitions)}"
-            " replays). Last to join: what it adds to all the others, before its bill; read this before you drop one."
+            f"The run was replayed with each of the {len(self.coalitions)} combinations of its voters. Share: what a"
+            " voter adds to a combination of the others, on average. Last to join: what it adds to all the others,"
+            " before its bill; read this before you drop one."
         )
         if stopped := sum(each.stopped_early for each in self.coalitions):
             yield (
-                f"{stopped} of {len(self.coalitions)} coalitions stopped trading early. The shares depend on when they"
+                f"{stopped} of {len(self.coalitions)} replays stopped trading early. The shares depend on when they"
                 " stopped, and the intervals do not cover that."
             )
         if self.screen:
-            yield f"{self.screen} screens the questions in every coalition, so its screening has no share."
+            yield f"{self.screen} screens the questions in every replay, so its screening has no share."
         for model, count in self.unanswered.items():
             yield f"{model} was never asked {count:,} of its questions, for lack of budget or of a recording."
         if self.total.net is None:

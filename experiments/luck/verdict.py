@@ -52,6 +52,11 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     minimum_backtest_years: float | None
     """Both are None without a positive edge."""
 
+    @property
+    def chance(self) -> float:
+        """How often luck does as well, by the stricter of the two tests."""
+        return max(self.p_value, self.spa_p_value)
+
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """A conclusion. "luck" means that luck could explain the result, not that there is no skill."""
@@ -157,9 +162,10 @@ def _conclude(own: Floats, figures: Figures, subject: str, trials: int) -> tuple
         return "market", f"The market, not skill: {result}, but holding its average position would have earned as much."
     if f"{figures.edge_sharpe:.2f}" != f"{figures.sharpe:.2f}":
         result += f" ({figures.edge_sharpe:.2f} without the market's part)"
-    chance = max(figures.p_value, figures.spa_p_value)
-    odds = f"with {_counted(trials, 'trial')} on this data, luck alone does as well {percent(chance)} of the time"
-    if chance > LEVEL:
+    odds = (
+        f"with {_counted(trials, 'trial')} on this data, luck alone does as well {percent(figures.chance)} of the time"
+    )
+    if figures.chance > LEVEL:
         return "luck", f"This could be luck: {result}, and {odds}."
     if figures.edge_sharpe > IMPLAUSIBLE_SHARPE:
         return "skill", f"Too good for luck, and suspiciously good: {result}; check for look-ahead and missing costs."

@@ -59,7 +59,8 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
     holdouts = [holdout for path in folds.paths for holdout in path]
     rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
     runner.run([row for each in rows.values() for row in each])
-    tested = {h: [_unchosen(h, training[h.split])] * plan.matrix.seeds * plan.matrix.samples for h in holdouts}
+    whole = runner.outcomes[plan.rows(ranking[0].candidate, plan.periods)[0]]
+    tested = {h: [_unchosen(h, training[h.split], whole)] * plan.matrix.seeds * plan.matrix.samples for h in holdouts}
     return Findings(ranking, training, tested | {h: [runner.outcomes[row] for row in rows[h]] for h in rows})
 
 
@@ -87,11 +88,15 @@ def _score(runner: Runner, candidate: Candidate, windows: Sequence[Window]) -> S
     return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)
 
 
-def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:
-    """Return the outcome of a split without a winner, which stays in cash."""
+def _unchosen(holdout: Holdout, ranking: Sequence[Score], whole: Outcome) -> Outcome:
+    """Return the outcome of a split without a winner, which stays in cash. Its market is that of the run `whole`."""
     if not ranking[0].metrics:
         return failure("all candidates failed in training")
-    return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(holdout.days))
+    if whole.failure:
+        return whole
+    by_day = dict(zip(whole.days, whole.market, strict=True))
+    market = tuple(by_day.get(at, 0.0) for at in holdout.days)
+    return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(market), market=market)
 
 
 class Preview(NamedTuple):

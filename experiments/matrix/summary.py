@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from statistics import median
 
 import msgspec
 import numpy as np
@@ -16,12 +15,13 @@ from quorum.experiments.luck.choice import Choice, Chosen, hindsight_caveats
 from quorum.experiments.luck.verdict import Verdict
 from quorum.experiments.matrix.experiment import Findings
 from quorum.experiments.matrix.folds import Folds
+from quorum.experiments.matrix.paths import MedianPath, median_path, out_of_sample, restart_caveats
 from quorum.experiments.matrix.plan import Window
 from quorum.experiments.matrix.runner import Runner
 from quorum.experiments.matrix.scoring import Metrics, Score, chained, mean_of, winner
 from quorum.experiments.matrix.spec import Matrix
 from quorum.replay.cassette.find import asked_outside
-from quorum.replay.formats import day, number, percent
+from quorum.replay.formats import day
 from quorum.replay.measures.caveats import of_marks
 from quorum.replay.measures.comparison import sweep_caveats
 from quorum.replay.sweep import Outcome, Setting
@@ -63,6 +63,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     spent_usd: Decimal
     matrix: Matrix
     paths: list[Metrics]
+    median_path: MedianPath | None
     splits: list[SplitResult]
     ranking: list[Entry]
 
@@ -72,6 +73,7 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
     plan, choice = runner.plan, choice_of(runner, found.ranking)
     verdict = choice.verdict() if choice else None
     paths = [_measured([found.tested[each] for each in path], plan.periods_per_year) for path in folds.paths]
+    median = median_path(folds, found, paths, plan.periods_per_year)
     splits = []
     for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
         best, holdouts = winner(ranking), sorted(each for each in found.tested if each.split == split)
@@ -83,11 +85,12 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
     return Summary(
         name=plan.name,
         conclusion=verdict.sentence if verdict else no_winner,
-        out_of_sample=_out_of_sample(paths),
+        out_of_sample=out_of_sample(paths, median),
         caveats=[
             *(verdict.caveats if verdict else ()),
             *_caveats(runner, found.ranking),
             *_test_caveats(found),
+            *restart_caveats(runner, folds, found),
             *_cold_caveats(runner, folds, found),
         ],
         verdict=verdict,
@@ -96,6 +99,7 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         spent_usd=spent_usd,
         matrix=plan.matrix,
         paths=paths,
+        median_path=median,
         splits=splits,
         ranking=list(map(_entry, found.ranking)),
     )
@@ -149,21 +153,6 @@ def _measured(tests: Sequence[Sequence[Outcome]], periods_per_year: int) -> Metr
     if any(outcome.failure for test in tests for outcome in test):
         return {}
     return mean_of([chained(repeat, periods_per_year) for repeat in zip(*tests, strict=True)])
-
-
-def _out_of_sample(paths: Sequence[Metrics]) -> str:
-    if not paths:
-        return "Nothing was tested out of sample; add `validation` to the matrix."
-    if not all(paths):
-        return "The result out of sample is unknown, because rows failed."
-    returns = [path["total_return_pct"] or 0.0 for path in paths]
-    sharpes = [value for path in paths if (value := path["sharpe"]) is not None]
-    text = f"Out of sample, choosing this way returned {percent(median(returns))}"
-    if len(sharpes) == len(paths):
-        text += f" with a Sharpe ratio of {number(median(sharpes))}"
-    if len(paths) > 1:
-        text += f" (median of {len(paths)} paths, from {percent(min(returns))} to {percent(max(returns))})"
-    return f"{text}."
 
 
 def _caveats(runner: Runner, ranking: Sequence[Score]) -> Iterator[str]:

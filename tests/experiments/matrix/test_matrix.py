@@ -22,7 +22,7 @@ from quorum.experiments.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
 from quorum.experiments.matrix.plan import SEEDED
 from quorum.experiments.matrix.store import Store
 from quorum.replay.cassette.files import read_entries
-from quorum.replay.formats import day
+from quorum.replay.formats import day, percent
 from quorum.replay.pool import Result, Task
 from quorum.schemas.base import NS_PER_DAY, Event
 from tests.cli.commands import EXAMPLES, quorum, refusal
@@ -177,6 +177,31 @@ def test_a_walk_forward_compounds_its_test_windows(lab: Lab) -> None:
     assert summary["paths"][0]["total_return_pct"] == pytest.approx(100 * (first * second - 1), abs=1e-6)
 
 
+def test_the_outputs_set_the_result_beside_the_market_and_tell_settings_apart(lab: Lab) -> None:
+    lab.write_book(models={"quick": {"kind": "trend"}}, analysts={"models": ["quick"]}, consensus={"agree": 1})
+    varied = {"models.quick.latency_ms": [100], "venue.latency_ms": [100]}
+    printed, page = quorum(*lab.command(parameters=varied, validation=DAILY)).out, (lab.out / PAGE).read_text()
+    assert {"quick", "venue"} <= set(printed.partition("─")[0].split())
+    assert all("buy and hold on the same days returned" in text for text in (printed, page))
+    assert "with indicators warmed" in page
+
+
+def test_a_path_says_where_a_book_without_restarts_would_have_stopped(lab: Lab) -> None:
+    lab.write_book(venue=BOOK["venue"] | {"taker_bps": 100})
+    lab.summary(validation=DAILY)
+    tests = [row for row in lab.rows() if row["tests_splits"]]
+    limit = 1.5 * max(row["max_drawdown_pct"] for row in lab.rows() if row["start"])
+    returns = 100 * (np.cumprod([row["end_equity"] / 100_000 for row in tests]) - 1)
+    first = int(np.argmax(returns < -limit))
+    expected = f"would have stopped by {tests[first]['start']:%Y-%m-%d}, at a return of {percent(returns[first])}."
+    for action, warnings in (("stop", 1), ("alert", 0)):
+        breakers = {"max_drawdown_pct": limit, "actions": {"drawdown": action}}
+        lab.write_book(venue=BOOK["venue"] | {"taker_bps": 100}, breakers=breakers)
+        caveats = lab.summary(validation=DAILY)["caveats"]
+        assert not any(row["stopped_at"] for row in lab.rows() if row["start"])
+        assert [each.endswith(expected) for each in caveats if "without a break" in each] == [True] * warnings
+
+
 def test_a_rule_that_is_slower_than_a_window_trades_in_it_unless_history_is_lacking(lab: Lab) -> None:
     lab.write_book(features={"ema_fast": 3, "ema_slow": 70}, instruments=[{"id": BTC, "shortable": True}])
     summary = lab.summary(validation=DAILY)
@@ -215,6 +240,7 @@ def test_two_of_six_groups_give_five_paths_that_stay_in_cash_without_a_winner(la
     how = {"method": "cross_validation", "groups": 6, "test_groups": 2, "purge_days": 0, "embargo_days": 0}
     summary = lab.summary(validation=how, rank_by="sharpe")
     assert [path["total_return_pct"] for path in summary["paths"]] == [0] * 5
+    assert summary["median_path"]["buy_and_hold"]["total_return_pct"]
     assert "15 of 15 splits had no winner" in str(summary["caveats"])
 
 

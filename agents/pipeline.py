@@ -156,9 +156,8 @@ class Desk(BulkDesk):
         """
         if type(event) in MARKET_EVENTS:
             return self.apply_row(Frame.of_events([event], self.features.instruments), 0, event.seq)
-        if event in self._seen:
+        if not self._seen.add(event):
             return []
-        self._seen.add(event)
         if isinstance(event, Booking):
             seen = self._fills if type(event) is OrderFilled else self._payments
             if event.id in seen.booked:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
@@ -65,36 +65,29 @@ class SeenEntries:
 
     def __init__(self, saved: Sequence[str] = ()) -> None:
         """Continue from the result of `newest`."""
-        self._places = OrderedDict(zip(saved, range(len(saved)), strict=True))  # a dict pops its oldest key slowly
+        self._places = dict(zip(saved, range(len(saved)), strict=True))
+        """Older entries stay for a while and are ignored, because it is cheaper to drop many at once."""
         self._count = len(saved)
         self._skipped_spans: deque[tuple[int, SkippedSpan]] = deque()
         """Skipped spans, each with the position of its first entry."""
 
-    def __contains__(self, event: Event) -> bool:
-        """Return whether an entry was processed recently."""
-        return identity(event) in self._places
-
-    def add(self, event: Event) -> None:
-        """Remember an entry."""
-        self._places[identity(event)] = self._count
-        self._count += 1
-        if self._skipped_spans:
-            self._forget_old()
-        elif len(self._places) > MAX_SEEN:
-            self._places.popitem(last=False)
+    def add(self, event: Event) -> bool:
+        """Remember an entry and return True, unless it was processed recently."""
+        name, place = identity(event), self._count
+        if name in self._places and self._places[name] >= place - MAX_SEEN:
+            return False
+        self._places[name], self._count = place, place + 1
+        if len(self._places) > 2 * MAX_SEEN:
+            self._places = {name: at for name, at in self._places.items() if at > place - MAX_SEEN}
+        return True
 
     def add_skipped(self, skipped_span: SkippedSpan) -> None:
         """Remember the entries of a skipped span without creating them."""
-        self._skipped_spans.append((self._count, skipped_span))
+        spans = self._skipped_spans
+        spans.append((self._count, skipped_span))
         self._count += skipped_span.entries
-        self._forget_old()
-
-    def _forget_old(self) -> None:
-        oldest = self._count - MAX_SEEN
-        while self._places and next(iter(self._places.values())) < oldest:
-            self._places.popitem(last=False)
-        while self._skipped_spans and self._skipped_spans[0][0] + self._skipped_spans[0][1].entries <= oldest:
-            self._skipped_spans.popleft()
+        while spans and spans[0][0] + spans[0][1].entries <= self._count - MAX_SEEN:
+            spans.popleft()
 
     def newest(self) -> list[str]:
         """Return the identities of the latest entries, in order."""

@@ -275,21 +275,23 @@ class SweepLog:
         self._watch, self._settings = TradingWatch(), SettingsWatch()
 
     def journal(self, event: Event) -> None:
-        """Count an input."""
-        if type(event) is ClockTicked and not self._first_clock:
+        """Count an input other than the clock."""
+        if type(event) is not ClockTicked:
+            self._count(event)
+        elif not self._first_clock:
             self._first_clock = event.observed_at
-        self._counts[type(event)] += 1
-        self._watch.apply(event)
-        self._settings.apply(event)
 
     def derived(self, event: Event) -> None:
         """Keep equity marks and positions, and count all derived events but the marks."""
         if type(event) is EquityMarked or type(event) is PositionChanged:
             self._marks.append(event)
         if type(event) is not EquityMarked:
-            self._counts[type(event)] += 1
-            self._watch.apply(event)
-            self._settings.apply(event)
+            self._count(event)
+
+    def _count(self, event: Event) -> None:
+        self._counts[type(event)] += 1
+        self._watch.apply(event)
+        self._settings.apply(event)
 
     def outcome(
         self, setting: Setting, book: Book, priced: Priced, closes: dict[str, float], prices: Prices

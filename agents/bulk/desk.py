@@ -101,7 +101,7 @@ class BulkDesk(ABC):
         count = len(self.book.instruments)
         notes = np.zeros((MAX_NOTES, len(Note._fields)), np.int64)
         self._room = NoteBuffer(notes, np.zeros((MAX_NOTES, count)), *np.zeros((2, MAX_NOTES, count), np.int64))
-        self.notes = self._noted(0)
+        self.notes = self._no_notes = self._noted(0)
         """Clock ticks that the last scan handled between rows. The next scan overwrites the arrays."""
         self.offset = 0
         """What to add to the row of a note to get its `Observation.position`."""
@@ -163,7 +163,7 @@ class BulkDesk(ABC):
         self, frame: Frame, lo: int, hi: int, until: int, watch: Watch, mark_at: int, day_at: int, ask_at: int
     ) -> int:
         answers = self._answers
-        if answers.asks.item(self.asked, 0) < ask_at < NEVER:
+        if NEVER > ask_at > answers.asks.item(self.asked, 0):
             self.asked = int(np.searchsorted(answers.asks[:, 0], ask_at))
         if self._has_market_handlers:
             watch = self._every_row
@@ -185,9 +185,10 @@ class BulkDesk(ABC):
             rule.ahead.advance(stop)
         if self.market_watch:
             self.market_watch.pass_rows(frame, lo, stop)
-        if noted or self.notes.ticks:
+        self.notes, self.has_asked = self._no_notes, False
+        if noted:
             self.notes, self.offset = self._noted(noted), self.outcomes.excursions.queued - stop
-            if noted and self.notes.ticks[-1].at >= day_at:
+            if self.notes.ticks[-1].at >= day_at:
                 self.breakers.begin_day(self.notes.ticks[-1].at)
             self.has_asked = self._applies_answers and any(tick.bits & ASKED for tick in self.notes.ticks)
         return stop

@@ -15,7 +15,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.bulk.layout import Bounds
-from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
+from quorum.agents.frame import BAR, QUOTE, TRADE, Columns, Frame
 from quorum.agents.rules.kernels import in_place
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side
 
@@ -89,7 +89,7 @@ def is_late(order: OrderRequested, active_at: int) -> bool:
     return 0 < order.place_by < order.observed_at or 0 < order.expires_at < active_at
 
 
-def awaits_row(order: Working, seen: Seen, *, is_replaced: bool) -> bool:
+def awaits_row(order: Working, seen: Seen, working: list[Working]) -> bool:
     """Return whether a bar that is not known yet may have filled a market order before the order's end.
 
     A bar fills the order at its open, or at its close if the order arrived inside the bar. An order that arrives and
@@ -103,7 +103,7 @@ def awaits_row(order: Working, seen: Seen, *, is_replaced: bool) -> bool:
     if seen.source.item(order.index) != BAR or order.ends_at <= max(order.active_at, last_at):
         return False
     if not order.triggered:
-        return is_replaced
+        return any(other.request.replaces == order.request.id for other in working)
     return order.active_at <= last_at or order.ends_at >= next_at
 
 
@@ -277,19 +277,10 @@ def empty_seen(count: int) -> Seen:
 
 
 @in_place
-def see(
-    kind: Ints,
-    instrument: Ints,
-    occurred_at: Ints,
-    values: Floats,
-    lo: int,
-    hi: int,
-    source: Ints,
-    last_price: Floats,
-    last_at: Ints,
-    next_at: Ints,
-) -> None:
-    """Update each instrument's entries in `Seen` with rows [lo, hi)."""
+def see(frame: Columns, lo: int, hi: int, seen: Seen) -> None:
+    """Update each instrument's entries in `seen` with rows [lo, hi)."""
+    kind, instrument, _, occurred_at, _, values = frame
+    source, last_price, last_at, next_at = seen
     row = lo
     while row < hi:
         i = instrument[row]

@@ -15,6 +15,7 @@ from quorum.agents.agent import NEVER, pack, unpack
 from quorum.agents.bulk.layout import UNBOUNDED, Watch
 from quorum.agents.bulk.touch import first_touch
 from quorum.agents.frame import BAR, TRADE, Frame
+from quorum.agents.rules.kernels import Specialized
 from quorum.agents.rules.money import ZERO, add, plain
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs, below_min_notional, refusal
@@ -81,7 +82,7 @@ class SimulatedExchange:
         self._state = state
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
         self._frame: Frame | None = None
-        self._read_to = self._seen_to = 0
+        self._see, self._read_to, self._seen_to = Specialized(see), 0, 0
         self._traded: dict[Side, Decimal] = {"buy": ZERO, "sell": ZERO}
         """Quantities that the book has bought and sold on the current row."""
         self._working: list[list[Working]] = [[] for _ in range(count)]
@@ -135,7 +136,7 @@ class SimulatedExchange:
                 bounds = tightened(bounds, order)
         self.watch.wake_at[index] = wake_at
         if bounds != self._tight[index]:
-            self.watch.bounds[index] = self._tight[index] = bounds
+            self._tight[index], self.watch.bounds[index] = bounds, tuple(bounds)  # numpy reads a plain tuple faster
         due = due if due == NEVER else due + self._latency_ns
         if due != self._dues[index]:
             self._dues[index] = due
@@ -197,8 +198,7 @@ class SimulatedExchange:
     def _await_row(self, order: Working) -> None:
         """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
         self._read()
-        is_replaced = any(other.request.replaces == order.request.id for other in self._working[order.index])
-        order.awaits_row = awaits_row(order, self._state.seen, is_replaced=is_replaced)
+        order.awaits_row = awaits_row(order, self._state.seen, self._working[order.index])
 
     def _remember(self, order_id: str) -> None:
         self._known[order_id] = None
@@ -245,8 +245,7 @@ class SimulatedExchange:
         """Process the rows that were absorbed since the last call."""
         frame = self._frame
         if frame is not None and self._read_to < self._seen_to:
-            rows = frame.kind, frame.instrument, frame.occurred_at, frame.values
-            see(*rows, self._read_to, self._seen_to, *self._state.seen)
+            self._see.call(frame.columns, self._read_to, self._seen_to, self._state.seen)
             self._read_to = self._seen_to
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:

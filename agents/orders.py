@@ -8,9 +8,9 @@ pauses the book or changes its limits, or another side is called for.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from decimal import Decimal
-from itertools import islice
+from itertools import filterfalse
 
 import msgspec
 
@@ -135,13 +135,11 @@ class Orders(WorkingOrders):
 
     def _protect(self, cause: Event, entry_id: str, entry: Order) -> list[Event]:
         """Request the stop and the target of an entry, except those that are working and not being canceled."""
-        orders = self.state.working.values()
-        working = {order.role for order in orders if order.protects == entry_id and not order.canceling}
         answers: list[Event] = []
         for role, levels in entry.protection.items():
-            attempts = entry.attempts.get(role, 0)
-            if role in working:
+            if self._is_protected(entry_id, role):
                 continue
+            attempts = entry.attempts.get(role, 0)
             entry.attempts = entry.attempts | {role: min(attempts, MAX_ATTEMPTS) + 1}
             if attempts < MAX_ATTEMPTS:
                 order = Order(
@@ -274,7 +272,7 @@ class Orders(WorkingOrders):
             return None
         if type(event) is OrderFilled:
             order.filled = add(order.filled, event.quantity)
-            if entry := self.known(order.protects):
+            if order.protects and (entry := self.known(order.protects)):
                 entry.closed = add(entry.closed, event.quantity)
             if order.filled >= order.quantity:
                 status = "filled"
@@ -286,11 +284,10 @@ class Orders(WorkingOrders):
 
     def _forget_oldest(self) -> None:
         """Forget finished orders beyond MAX_DONE, except entries whose stop or target is working or owed."""
-        surplus = len(self._done) - MAX_DONE
-        if surplus > 0:
-            protected = {order.protects for order in self.state.working.values()}.union(self.state.unprotected)
-            for order_id in list(islice((done for done in self._done if done not in protected), surplus)):
-                del self._done[order_id]
+        done, needed = self._done, {order.protects for order in self.state.working.values()}
+        needed.update(self.state.unprotected)
+        while len(done) > MAX_DONE and (oldest := next(filterfalse(needed.__contains__, done), "")):
+            del done[oldest]
 
     def _broken_promise(self, event: Event, order_id: str) -> Event:
         order = self.known(order_id)
@@ -362,7 +359,7 @@ class Orders(WorkingOrders):
         )
         return [self._request(cause, order)]
 
-    def on_position_changed(self, event: PositionChanged) -> Sequence[Event]:
+    def on_position_changed(self, event: PositionChanged) -> list[Event]:
         """Request missing stops and targets for the position, and cancel those that have nothing left to close.
 
         Once a stop or a target has traded, the rest of the entry is canceled.
@@ -375,8 +372,9 @@ class Orders(WorkingOrders):
             answers = self._protect(event, event.order, order)
         elif order is not None and order.protects in self.state.working:
             answers = self.cancel_entries(event, f"its {order.role} has traded", index, OTHER[order.side])
-        self.state.unprotected = [entry_id for entry_id in self.state.unprotected if self._is_held(entry_id)]
-        return [*answers, *self._cancel_idle(event, index, event.quantity)]
+        if self.state.unprotected:
+            self.state.unprotected = list(filter(self._is_held, self.state.unprotected))
+        return answers + self._cancel_idle(event, index, event.quantity)
 
     def _is_held(self, entry_id: str) -> bool:
         entry = self.known(entry_id)

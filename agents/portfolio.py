@@ -217,10 +217,14 @@ class Portfolio(Agent[PortfolioState]):
         """Last prices, by instrument."""
         return self._features.state.rows[:, f.PRICE]
 
+    def price(self, index: int) -> float:
+        """Return the last price of the book's `index`-th instrument; zero if none is known."""
+        price: float = self._features.state.rows.item(index, f.PRICE)
+        return price
+
     def unit(self, index: int) -> Decimal:
         """Return the notional of one unit at the last price; zero if no price is known."""
-        price = self.exact_price(index, self._features.state.rows.item(index, f.PRICE))
-        return multiply(price, self.book.instruments[index].multiplier)
+        return multiply(self.exact_price(index, self.price(index)), self.book.instruments[index].multiplier)
 
     def exact_price(self, index: int, price: float) -> Decimal:
         """Return a price of the book's `index`-th instrument as a decimal, cached until the price changes."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from decimal import Decimal
 
 import msgspec
@@ -14,6 +13,7 @@ from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.money import ZERO, add, negative, subtract
 from quorum.agents.rules.order import PROTECTIVE, SIGN, Order
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.execution import OrderRole
 
 
 class OrdersState(State, kw_only=True):
@@ -44,17 +44,17 @@ class WorkingOrders(Agent[OrdersState]):
         saved.schedules = moves.indexed(saved.schedules)
         return super()._moved(saved, moves)
 
-    def under_way(self, index: int) -> Iterator[Order]:
-        """Yield the working entries and exits of an instrument, and the unsent rest of a schedule as one more entry."""
+    def under_way(self, index: int) -> list[Order]:
+        """Return the working entries and exits of an instrument, and the unsent rest of a schedule as another entry."""
         working = self.state.working
-        for order in working.values():
-            if order.index == index and order.role not in PROTECTIVE:
-                yield order
+        orders = [order for order in working.values() if order.index == index and order.role not in PROTECTIVE]
         for approval, schedule in self.state.schedules.items():
             if schedule.index == index:
                 sent = working[schedule.child].left if schedule.child in working else ZERO
                 unsent = max(subtract(schedule.left, sent), ZERO)
-                yield Order(index=index, role="entry", side=schedule.terms.side, quantity=unsent, approval=approval)
+                side = schedule.terms.side
+                orders.append(Order(index=index, role="entry", side=side, quantity=unsent, approval=approval))
+        return orders
 
     def _turn(self, index: int, held: Decimal) -> None:
         """Update `heading`. The first listing of a routed symbol heads wherever one of its listings does."""
@@ -65,14 +65,14 @@ class WorkingOrders(Agent[OrdersState]):
             heading[listings[0]] = next(filter(None, sides), 0)
 
     def _heading(self, index: int, held: Decimal) -> int:
-        heading = (held > ZERO) - (held < ZERO)
-        for order in self.under_way(index):
-            if order.closes_all:
-                heading = 0
+        """Return the side of the last entry under way, or else that of the position unless an exit closes it."""
+        entered, kept = 0, (held > ZERO) - (held < ZERO)
         for order in self.under_way(index):
             if order.role == "entry" and not order.canceling:
-                heading = SIGN[order.side]
-        return heading
+                entered = SIGN[order.side]
+            elif order.closes_all:
+                kept = 0
+        return entered or kept
 
     def open_on(self, index: int, side: int) -> Decimal:
         """Return the quantity that the book holds on a side, plus what working entries may still add."""
@@ -94,6 +94,13 @@ class WorkingOrders(Agent[OrdersState]):
             if order.closes_all and SIGN[order.side] == -side:
                 quantity = subtract(quantity, order.left)
         return quantity
+
+    def _is_protected(self, entry_id: str, role: OrderRole) -> bool:
+        """Return whether an entry's stop or target is working and not being canceled."""
+        for order in self.state.working.values():
+            if order.protects == entry_id and order.role == role and not order.canceling:
+                return True
+        return False
 
     def side_protected_by(self, order_id: str) -> int:
         """Return the side of the positions that a stop, a target or a time exit closes; 0 for any other order."""

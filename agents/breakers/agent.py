@@ -19,6 +19,7 @@ from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.orders import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.invariants import broken_by, implausible, misadjusted
+from quorum.agents.rules.kernels import Specialized
 from quorum.agents.rules.limits import equity_of, fall_pct, losses
 from quorum.agents.rules.money import ZERO, subtract
 from quorum.agents.rules.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, PEAK, Limits
@@ -53,6 +54,8 @@ class Breakers(Board):
         )
         super().__init__(book, state)
         self._portfolio, self._orders = portfolio, orders
+        self._ticks = [float(instrument.tick_size) for instrument in book.instruments]
+        self._losses = Specialized(losses)
         rules = book.breakers
         self._limits = Limits(
             drawdown=rules.max_drawdown_pct or inf,
@@ -133,7 +136,7 @@ class Breakers(Board):
     def check(self, cause: Event, equity: float) -> Iterator[Event]:
         """Check an equity between two prices against the limits on drawdown and daily loss."""
         marks, until = self.state.marks.tolist(), tuple(self.tripped.tolist())
-        bits = losses(equity, marks[PEAK], marks[DAY_START], self._limits, until, cause.observed_at)
+        bits = self._losses.call(equity, marks[PEAK], marks[DAY_START], self._limits, until, cause.observed_at)
         return self._trip_losses(cause, bits, equity)
 
     def _trip_losses(self, event: Event, bits: int, equity: float) -> Iterator[Event]:
@@ -194,13 +197,12 @@ class Breakers(Board):
         """Check the book's invariants, and count losing trades."""
         order, accounts = self._orders.known(event.order), self._portfolio.state
         broken = broken_by(event, order, accounts, self.book.cash)
-        return [*self._on_broken(event, broken), *self._count_trade(event)]
+        return self._on_broken(event, broken) + self._count_trade(event)
 
     def on_order_filled(self, event: OrderFilled) -> list[Event]:
         """Block new positions after an implausible fill. The fill is still booked, since the money may have moved."""
         k = self.index_of[event.key]
-        price, tick = float(self._portfolio.prices[k]), float(self.book.instruments[k].tick_size)
-        return self._on_broken(event, implausible(event, price, tick))
+        return self._on_broken(event, implausible(event, self._portfolio.price(k), self._ticks[k]))
 
     def on_position_adjusted(self, event: PositionAdjusted) -> list[Event]:
         """Block new positions after an adjustment that opens a position. It is still booked."""

@@ -57,8 +57,9 @@ class FillWatch(Agent[FillsState]):
     def _equity(self) -> float:
         """Return equity at the last prices or, if higher, at those of newer fills: buying after a gap is no loss."""
         portfolio, seen = self._portfolio, self._features.state.seen
-        last, newest = portfolio.prices.copy(), portfolio.prices.copy()
+        prices = portfolio.prices.copy()
+        at_last = equity_of(prices, portfolio.exposures, portfolio.cash_float)
         for k, (at, price) in enumerate(self.state.fills):
             if at > seen.item(k, SEEN_AT):
-                newest[k] = price
-        return max(float(equity_of(prices, portfolio.exposures, portfolio.cash_float)) for prices in (last, newest))
+                prices[k] = price
+        return float(max(at_last, equity_of(prices, portfolio.exposures, portfolio.cash_float)))

@@ -122,9 +122,9 @@ class ScheduledOrders(Orders):
             return answers
         return answers + self._end(event, schedule, f"the venue {child.status} an order")
 
-    def on_position_changed(self, event: PositionChanged) -> Sequence[Event]:
+    def on_position_changed(self, event: PositionChanged) -> list[Event]:
         """End a schedule whose stop or target has traded, or whose working child turns out to be too large."""
-        answers, order = list(super().on_position_changed(event)), self.known(event.order)
+        answers, order = super().on_position_changed(event), self.known(event.order)
         if order is None:
             return answers
         if schedule := self.state.schedules.get(order.approval):

@@ -364,7 +364,7 @@ class Exits(Agent[ExitsState]):
         return self._orders.state.heading.item(k) == side and self._portfolio.quantity(k) * side > ZERO
 
     def _is_idle(self, position: Managed) -> bool:
-        return not any(self._orders.under_way(position.index))
+        return not self._orders.under_way(position.index)
 
     def _price(self, position: Managed) -> float:
         return self._features.state.rows.item(position.index, f.PRICE) or abs(float(position.first_price))

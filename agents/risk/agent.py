@@ -193,8 +193,8 @@ class Risk(Agent[RiskState]):
 
     def _to_close(self, event: TradeProposed, index: int) -> dict[int, Decimal]:
         """Return the quantity that a proposal closes, by side."""
-        others = (side for side in (1, -1) if side != SIDE_OF[event.target])
-        return {side: quantity for side in others if (quantity := self._orders.at_stake(index, side)) > ZERO}
+        sides = (-wanted,) if (wanted := SIDE_OF[event.target]) else (1, -1)
+        return {side: quantity for side in sides if (quantity := self._orders.at_stake(index, side)) > ZERO}
 
     def _close(self, cause: Event, event: TradeProposed, index: int, price: Decimal) -> list[Event]:
         """Approve the exits of a proposal."""

@@ -161,7 +161,7 @@ class Manual(Agent[ManualState]):
         """End a manual trade once it has neither a position nor a working entry or exit."""
         for instrument, (_, side) in list(self.state.trades.items()):
             k = self.index_of[instrument]
-            if not any(self._orders.under_way(k)) and not (side and self._orders.open_on(k, side)):
+            if not self._orders.under_way(k) and not (side and self._orders.open_on(k, side)):
                 self._end(instrument)
         return ()
 

@@ -47,13 +47,12 @@ class Size:
     ) -> Decimal | Denial:
         """Return the notional of an entry, and add each reduction to its clamps. `unit` is the notional of one unit."""
         scalings = list(_scalings(limits, event))
-        full = percent_of(equity, exact(limits.order_pct))
         if limits.order_quantity is not None:
             notional = multiply(limits.order_quantity, unit)
         elif limits.sizing == "fixed_fraction":
-            notional = full
+            notional = _full(limits, equity)
         else:
-            asked = self._asked(limits, sizing, equity)
+            asked, full = self._asked(limits, sizing, equity), _full(limits, equity)
             if isinstance(asked, Denial):
                 return asked
             if limits.sizing == "kelly" and asked < (probe := self._probe(sizing.index, full, unit, scalings)):
@@ -70,8 +69,7 @@ class Size:
         """Return the notional of an entry that has waited, during which the market and the limits may have moved."""
         notional = multiply(sizing.quantity, unit)
         if limits.order_quantity is None and limits.order_pct < sizing.order_pct:
-            full = percent_of(equity, exact(limits.order_pct))
-            notional = _reduce(sizing, "order_pct", limits.order_pct, notional, full)
+            notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _full(limits, equity))
         if limits.sizing not in ("volatility", "risk_per_trade"):
             return notional
         asked = self._asked(limits, sizing, equity)
@@ -149,6 +147,11 @@ def kelly(totals: Totals, min_trades: int) -> float:
     rate -= sqrt(rate * (1.0 - rate) / count)
     win, loss = totals.won_pct / totals.wins / 100.0, totals.lost_pct / totals.losses / 100.0
     return max(0.0, rate / max(loss, MIN_DISTANCE) - (1.0 - rate) / win)
+
+
+def _full(limits: RiskSettings, equity: Decimal) -> Decimal:
+    """Return the notional of a fixed fraction."""
+    return percent_of(equity, exact(limits.order_pct))
 
 
 def _scalings(limits: RiskSettings, event: TradeProposed) -> Iterator[tuple[str, float, Decimal]]:

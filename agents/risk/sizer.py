@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents import features as f
 from quorum.agents.breakers import Breakers
 from quorum.agents.features import Features
 from quorum.agents.lessons.agent import Lessons
@@ -16,7 +15,7 @@ from quorum.agents.risk.checks.entry import TRIAL, Facts, Standing
 from quorum.agents.risk.checks.run import Checks
 from quorum.agents.risk.size import Size
 from quorum.agents.rules.money import ZERO, exact, multiply, to_tick
-from quorum.agents.rules.sizing import Denial, Sizing, levels_on_tick
+from quorum.agents.rules.sizing import Denial, Sizing, set_levels
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings
 from quorum.schemas.events.decisions import TradeProposed
@@ -54,7 +53,7 @@ class Sizer:
 
     def price(self, index: int, proposed: float | None = None) -> Decimal:
         """Return a proposal's price, or else the instrument's last, as a decimal."""
-        return self._portfolio.exact_price(index, proposed or self._features.state.rows.item(index, f.PRICE))
+        return self._portfolio.exact_price(index, proposed or self._portfolio.price(index))
 
     def entry(self, event: TradeProposed, index: int, price: Decimal, standing: Standing) -> Sizing | Denial:
         """Return the size of the new position, or why it is denied. A trial leaves out the book's own risk rules."""
@@ -73,8 +72,8 @@ class Sizer:
             max_notional=ZERO,
             order_pct=self.limits.order_pct,
             adds_to=entry.adds_to,
-            **levels_on_tick(event, tick, side),
         )
+        set_levels(sizing, event, tick)
         wanted = self._size.wanted(self.limits, event, sizing, unit, equity)
         if isinstance(wanted, Denial):
             return wanted

@@ -52,7 +52,8 @@ def misadjusted(event: PositionAdjusted, held: Decimal) -> str:
 
 def implausible(fill: OrderFilled, price: float, tick: float) -> str:
     """Return what is implausible about a fill at the last price `price`, or an empty string."""
-    if not price or price / MOST_MOVE - tick <= fill.price <= price * MOST_MOVE + tick:
+    low, high = price / MOST_MOVE - tick, price * MOST_MOVE + tick
+    if not price or low < float(fill.price) < high or low <= fill.price <= high:  # floats compare far faster
         return ""
     return f"an order filled at {fill.price} while the price was {price:g}"
 

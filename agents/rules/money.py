@@ -18,6 +18,7 @@ CENT = Decimal("0.01")
 COST_STEP = Decimal("1E-10")
 _HUNDRED = Decimal(100)
 _normalize, _nearest, _cut = CONTEXT.normalize, CONTEXT.to_integral_value, _CUTTING.to_integral_value
+_parse = CONTEXT.create_decimal
 
 add, subtract, multiply, divide, remainder = (
     CONTEXT.add,
@@ -40,7 +41,7 @@ def plain(value: Decimal) -> Decimal:
 
 def exact(value: float) -> Decimal:
     """Return the decimal that prints as this float does: 0.1 becomes 0.1."""
-    return Decimal(encode(value).decode())  # the digits of repr, at a third of its cost
+    return _parse(encode(value).decode())  # the digits of repr, at a third of its cost
 
 
 def to_step(value: Decimal, step: Decimal) -> Decimal:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from enum import Enum
 from math import inf
-from typing import Any, Literal, cast
+from typing import Literal, cast
 
 import msgspec
 
@@ -276,12 +276,19 @@ def distance_on_tick(price: Decimal | None, tick: Decimal) -> Decimal | None:
     return None if price is None else plain(to_tick(price, tick))
 
 
-def levels_on_tick(event: TradeProposed, tick: Decimal, side: int) -> dict[str, Any]:
-    """Return the stop, target and limit of a proposal for this side, as prices or distances rounded to ticks."""
-    names = "stop_price", "target_price", "limit_price", "stop_distance", "target_distance"
-    stop, target, limit, *distances = (None if (at := getattr(event, name)) is None else exact(at) for name in names)
-    levels = level_on_tick(stop, tick, -side), level_on_tick(target, tick, side), level_on_tick(limit, tick, -side)
-    return dict(zip(names, (*levels, *(distance_on_tick(at, tick) for at in distances)), strict=True))
+def set_levels(sizing: Sizing, event: TradeProposed, tick: Decimal) -> None:
+    """Give an entry the stop, target and limit of its proposal, as prices or distances rounded to ticks."""
+    side = SIDE_OF[event.target]
+    if event.stop_price is not None:
+        sizing.stop_price = level_on_tick(exact(event.stop_price), tick, -side)
+    if event.target_price is not None:
+        sizing.target_price = level_on_tick(exact(event.target_price), tick, side)
+    if event.limit_price is not None:
+        sizing.limit_price = level_on_tick(exact(event.limit_price), tick, -side)
+    if event.stop_distance is not None:
+        sizing.stop_distance = distance_on_tick(exact(event.stop_distance), tick)
+    if event.target_distance is not None:
+        sizing.target_distance = distance_on_tick(exact(event.target_distance), tick)
 
 
 def entry_price(price: float, limit: float | None, side: int) -> float:

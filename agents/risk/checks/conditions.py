@@ -70,7 +70,7 @@ def short_sale(entry: Entry) -> Reading | None:
 def old_position(entry: Entry) -> Reading | None:
     """Fail while an earlier position or entry on this side has not ended. An add waits only for orders."""
     orders = entry.facts.orders
-    is_busy = any(orders.under_way(entry.index)) if entry.terms.adds else entry.adds_to
+    is_busy = orders.under_way(entry.index) if entry.terms.adds else entry.adds_to
     return FAILED if is_busy else None
 
 

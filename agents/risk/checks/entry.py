@@ -44,7 +44,7 @@ class Facts(msgspec.Struct):
     def holding(self, index: int) -> Holding:
         """Return the position in an instrument at its last price."""
         position = self.portfolio.state.positions[index]
-        price = self.portfolio.exact_price(index, self.features.state.rows.item(index, f.PRICE))
+        price = self.portfolio.exact_price(index, self.portfolio.price(index))
         return Holding(self.book.instruments[index], position.quantity, position.cost, price)
 
 

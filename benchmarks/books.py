@@ -1,25 +1,31 @@
-"""Run many books on one worker: `python -m benchmarks.books --books 50 --ticks-per-s 1000 --seconds 60`.
+"""Run many books on one worker: `python -m benchmarks.books --books 1 10 50 200 500 --plot docs/img/books.svg`.
 
-One `quorum live` process runs books with one instrument each, while trades arrive at a steady rate from its start.
-Prints the time until every book is ready, and the lag of the books at the end: the age of the last journal entry that
-the desk has processed. The clock alone accounts for up to a second.
+One `quorum live` process runs books with one instrument each, while trades arrive at a steady rate from its start. Once
+every book is ready, this measures the worker's processor time per journal entry, and the lag of the slowest book: the
+age of the last entry that its desk has processed. The lag includes the time between two trades.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import subprocess
 import sys
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 import numpy as np
 import yaml
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from rich.console import Console
+from rich.table import Table
 
-from benchmarks.live import ROOT, namespace, worker_environment
+from benchmarks.linear import Line, drawn
+from benchmarks.live import ROOT, cpu_seconds, namespace, worker_environment
 from deploy.kafka.broker import Broker
 from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_own, encode
@@ -30,7 +36,24 @@ from quorum.streams.kafka.wire import PROGRESS
 
 READY_S = 2.0
 """Maximum lag of a book that counts as ready."""
+SETTLE_S = 3.0
+"""Seconds between being ready and the measurement, in which the worker catches up with the rest."""
 PAUSE_S = 0.01
+
+
+class Result(NamedTuple):
+    """The figures of one run. `ready_s` is NaN if the books were not ready in time."""
+
+    books: int
+    ready_s: float
+    lags_s: list[float]
+    entries_per_s: float
+    cores: float
+
+    @property
+    def us_per_entry(self) -> float:
+        """The worker's processor time per journal entry, in µs."""
+        return self.cores / max(self.entries_per_s, 1) * 1e6
 
 
 def book_file(path: Path, instrument: str) -> Path:
@@ -57,69 +80,116 @@ class Progress:
 
     def __init__(self, kafka: Kafka, books: list[str]) -> None:
         """Start with no entries processed."""
-        self._at = dict.fromkeys(books, 0)
+        self._at, self._seqs = dict.fromkeys(books, time.time_ns() - int(READY_S * NS_PER_S)), dict.fromkeys(books, 0)
         self._consumer = Consumer(kafka.consumer("bench"))
         self._consumer.assign([TopicPartition(kafka.name(PROGRESS), n, OFFSET_BEGINNING) for n in range(PARTITIONS)])
 
-    def behind_s(self) -> list[float]:
-        """Return the current lag of each book, in seconds."""
+    @property
+    def entries(self) -> int:
+        """The number of entries that all desks have processed."""
+        return sum(self._seqs.values())
+
+    def lag_s(self) -> float:
+        """Return the current lag of the slowest book, in seconds."""
         messages = self._consumer.consume(100_000, 0)
-        now = time.time_ns()  # before decoding: a minute of progress takes long enough to pass for lag
+        now = time.time_ns()
         for message in messages:
             book = (message.key() or b"").decode()
             if message.error() is None and book in self._at:
-                self._at[book] = decode_own(message.value() or b"").observed_at
-        return [(now - at) / NS_PER_S for at in self._at.values()]
+                progress = decode_own(message.value() or b"")
+                self._at[book], self._seqs[book] = progress.observed_at, progress.seq
+        return (now - min(self._at.values())) / NS_PER_S
+
+    def close(self) -> None:
+        """Disconnect."""
+        self._consumer.close()
 
 
-def measure(kafka: Kafka, instruments: dict[str, str], per_s: float, seconds: float) -> tuple[float, list[float]]:
-    """Send trades for `seconds`. Return the seconds until all books were ready, and the lag of each at the end."""
-    producer, progress = Producer(kafka.producer() | {"linger.ms": 5}), Progress(kafka, list(instruments))
-    names = list(instruments.values())
-    began, sent, ready_s = time.monotonic(), 0, float("nan")
-    while (passed := time.monotonic() - began) < seconds:
+def sending(kafka: Kafka, instruments: Sequence[str], per_s: float) -> Iterator[float]:
+    """Send trades for the instruments in turn, and yield the seconds since the start after each step."""
+    producer = Producer(kafka.producer() | {"linger.ms": 5})
+    began, sent = time.monotonic(), 0
+    while True:
+        passed = time.monotonic() - began
         for number in range(sent, int(passed * per_s)):
-            instrument = names[number % len(names)]
+            instrument = instruments[number % len(instruments)]
             producer.produce(kafka.name("ticks"), key=instrument, value=trade(instrument, number))
             sent += 1
         producer.poll(0)
-        if np.isnan(ready_s) and max(progress.behind_s()) <= READY_S:
-            ready_s = passed
+        yield passed
         time.sleep(PAUSE_S)
-    return ready_s, progress.behind_s()
+
+
+def measure(bootstrap: str, folder: Path, books: int, arguments: argparse.Namespace) -> Result:
+    """Start a worker with this many books, wait until they are ready, and measure."""
+    instruments = {f"book-{n}": f"B{n}/USD@bench" for n in range(books)}
+    files = [str(book_file(folder / f"{book}.yaml", key)) for book, key in instruments.items()]
+    with ExitStack() as stack:
+        kafka, log = stack.enter_context(namespace(bootstrap)), stack.enter_context((folder / "live.log").open("wb"))
+        live = subprocess.Popen(  # noqa: S603 - our own program
+            [sys.executable, "-m", "quorum.cli", "live", *files, "--yes"],
+            cwd=ROOT,
+            env=worker_environment(kafka),
+            stdout=log,
+            stderr=log,
+        )
+        stack.callback(live.wait)
+        stack.callback(live.kill)
+        progress = Progress(kafka, list(instruments))
+        stack.callback(progress.close)
+        steps = sending(kafka, list(instruments.values()), books * arguments.ticks_per_s)
+        ready_s = next(at for at in steps if progress.lag_s() <= READY_S or at > arguments.patience)
+        began = next(at for at in steps if progress.lag_s() and at > ready_s + SETTLE_S)
+        entries, cpu_s, lags_s = progress.entries, cpu_seconds(live.pid), []
+        while (seconds := next(steps) - began) < arguments.seconds:
+            lags_s.append(progress.lag_s())
+        cores = (cpu_seconds(live.pid) - cpu_s) / seconds
+    ready_s = ready_s if ready_s <= arguments.patience else math.nan
+    return Result(books, ready_s, lags_s, (progress.entries - entries) / seconds, cores)
+
+
+def _print(results: Sequence[Result], ticks_per_s: float) -> None:
+    table = Table(title=f"one worker, {ticks_per_s:g} ticks/s per book")
+    for column in ("books", "ready after, s", "entries/s", "lag p50, ms", "p99", "cores", "µs per entry"):
+        table.add_column(column, justify="right")
+    for result in results:
+        table.add_row(
+            str(result.books),
+            "never" if math.isnan(result.ready_s) else f"{result.ready_s:.0f}",
+            f"{result.entries_per_s:,.0f}",
+            *(f"{lag_s * 1000:,.0f}" for lag_s in np.quantile(result.lags_s, [0.5, 0.99])),
+            f"{result.cores:.2f}",
+            f"{result.us_per_entry:,.0f}",
+        )
+    Console(width=100).print(table)
+
+
+def _plot(results: Sequence[Result]) -> str:
+    line = Line(
+        "Processor time of a live event by the number of books",
+        [(result.books, result.us_per_entry / 1000) for result in results],
+        [f"{result.books}: {result.us_per_entry:,.0f} µs" for result in results],
+    )
+    return drawn([line])
 
 
 def main() -> None:
-    """Measure and print one line."""
+    """Measure, print the table, and write the chart."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--bootstrap", help="address of a running broker (default: start one)")
-    parser.add_argument("--books", type=int, default=50)
-    parser.add_argument("--ticks-per-s", type=float, default=1_000.0, help="total rate of all books")
-    parser.add_argument("--seconds", type=float, default=60.0)
+    parser.add_argument("--books", type=int, nargs="+", default=[1, 10, 50, 200, 500], help="one run for each number")
+    parser.add_argument("--ticks-per-s", type=float, default=50.0, help="rate of each book")
+    parser.add_argument("--seconds", type=float, default=10.0, help="length of each measurement")
+    parser.add_argument("--patience", type=float, default=40.0, help="seconds to wait until the books are ready")
+    parser.add_argument("--plot", type=Path, metavar="FILE", help="write the cost per entry to this file as SVG")
     arguments = parser.parse_args()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-books-")))
-        instruments = {f"book-{n}": f"B{n}/USD@bench" for n in range(arguments.books)}
-        files = [str(book_file(folder / f"{book}.yaml", key)) for book, key in instruments.items()]
         bootstrap = arguments.bootstrap or stack.enter_context(Broker(folder / "kafka", short_lived=False)).bootstrap
-        kafka = stack.enter_context(namespace(bootstrap))
-        with (folder / "live.log").open("wb") as log:
-            live = subprocess.Popen(  # noqa: S603 - our own program
-                [sys.executable, "-m", "quorum.cli", "live", *files, "--yes"],
-                cwd=ROOT,
-                env=worker_environment(kafka),
-                stdout=log,
-                stderr=log,
-            )
-        stack.callback(live.wait)
-        stack.callback(live.kill)
-        ready_s, behind_s = measure(kafka, instruments, arguments.ticks_per_s, arguments.seconds)
-        cpu_s = sum(map(int, Path(f"/proc/{live.pid}/stat").read_text().rpartition(")")[2].split()[11:13])) / 100
-    sys.stdout.write(
-        f"{arguments.books} books, {arguments.ticks_per_s:,.0f} ticks/s in total, {arguments.seconds:g} s: all ready"
-        f" after {ready_s:.1f} s; behind at the end {np.median(behind_s):.1f} s (p50), {max(behind_s):.1f} s (max);"
-        f" the worker took {cpu_s / arguments.seconds:.2f} cores\n"
-    )
+        results = [measure(bootstrap, folder, books, arguments) for books in sorted(arguments.books)]
+    _print(results, arguments.ticks_per_s)
+    if arguments.plot:
+        arguments.plot.write_text(_plot(results), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -3,7 +3,8 @@
 Measures sustained events/s from the broker's timestamps between 10 % and 90 % of the run, for a bare aiokafka loop with
 batches, a Faust agent that forwards each event, the same with a table, and Quorum's sequencer and desk in one process
 each. Then measures the latency from a tick to its order, with the paper executor running, at fixed rates and at shares
-of Quorum's sustained rate. Without --bootstrap it starts a local broker.
+of Quorum's sustained rate. `--only-paces` measures nothing but the latency at the fixed rates. Without --bootstrap it
+starts a local broker.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
@@ -40,6 +41,18 @@ ROOT = Path(__file__).parents[1]
 PATIENCE_S = 240.0
 SILENCE_S = 3.0
 """Time without an order after which all are assumed to have arrived."""
+QUORUM = "Quorum, sequencer and desk"
+ROLES = ("sequencer", "desk", "executor")
+
+
+class Latencies(NamedTuple):
+    """The figures of one latency run."""
+
+    ms: np.ndarray
+    """Latency of each order after the first fifth, from the scheduled time of its bar to its arrival here."""
+    sent_per_s: float
+    cores: list[float]
+    """Processor time of each of `ROLES` per second of load."""
 
 
 def fill(kafka: Kafka, events: int) -> None:
@@ -76,6 +89,12 @@ def running(kafka: Kafka, *commands: list[str]) -> Iterator[list[int]]:
             stack.callback(worker.kill)
             pids.append(worker.pid)
         yield pids
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the processor time that a process has used."""
+    fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def rate(points: list[tuple[int, int]], events: int) -> float:
@@ -131,21 +150,18 @@ def follow(
     return points
 
 
-def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float) -> tuple[np.ndarray, float]:
-    """Send load at a steady rate, with bars in between that each cause an order.
-
-    Returns the latency of each order after the first fifth, in ms from the scheduled time of its bar to its arrival
-    here, and the events/s actually sent.
-    """
+def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float) -> Latencies:
+    """Send load at a steady rate, with bars in between that each cause an order, and measure."""
     worker = ["-m", "quorum.cli", "worker"]
     start = ["--from", "earliest"]
     request_changes(kafka, [load_book(book)], "benchmark")
-    with running(kafka, *([*worker, role, *start] for role in ("sequencer", "desk", "executor"))):
+    with running(kafka, *([*worker, role, *start] for role in ROLES)) as pids:
         _warm_up(kafka, book)
         place = TopicPartition(kafka.name("orders"), partition_of(load_book(book).name), OFFSET_END)
         consumer = Consumer(kafka.consumer("bench"))
         consumer.assign([place])
         consumer.poll(1.0)
+        cpu_s = {pid: cpu_seconds(pid) for pid in pids}
         sender = subprocess.Popen(  # noqa: S603 - our own program
             [sys.executable, "-m", "benchmarks.live_sender", str(events_per_s), str(seconds)],
             env=worker_environment(kafka),
@@ -158,8 +174,9 @@ def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float) -> 
                 found.append((decode_own(message.value() or b"").observed_at, time.time_ns()))
         consumer.close()
         sent = int(sender.communicate()[0])
+        cores = [(cpu_seconds(pid) - cpu_s[pid]) / seconds for pid in pids]
     began = found[0][0] + seconds / 5 * NS_PER_S
-    return np.array([(arrived - due) / 1e6 for due, arrived in found if due > began]), sent / seconds
+    return Latencies(np.array([(arrived - due) / 1e6 for due, arrived in found if due > began]), sent / seconds, cores)
 
 
 def _warm_up(kafka: Kafka, book: Path) -> None:
@@ -196,9 +213,10 @@ def main() -> None:
         "--paces",
         type=float,
         nargs="*",
-        default=[25_000, 50_000],
+        default=[10_000, 25_000, 50_000],
         help="further rates at which to measure latency, in events/s",
     )
+    parser.add_argument("--only-paces", action="store_true", help="skip the sustained rates and their shares")
     parser.add_argument("--json", type=Path)
     arguments = parser.parse_args()
     console = Console(stderr=True)
@@ -206,21 +224,12 @@ def main() -> None:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-live-")))
         bootstrap = arguments.bootstrap or stack.enter_context(Broker(folder / "kafka", short_lived=False)).bootstrap
         book = book_file(folder / "bench.yaml")
-        rates: dict[str, float] = {}
-        for name, events, program in (
-            ("aiokafka, batches", arguments.events, "aiokafka"),
-            ("Faust agent", arguments.events // 10, "faust"),
-            ("Faust agent with a table", arguments.events // 20, "faust-table"),
-            ("Quorum, sequencer and desk", arguments.events, ""),
-        ):
-            console.print(f"{name}: {events:,} events")
-            with namespace(bootstrap) as kafka:
-                fill(kafka, events)
-                rates[name] = peer_rate(kafka, events, program) if program else quorum_rate(kafka, events, book)
-        sustained = rates["Quorum, sequencer and desk"]
         paces = {f"{pace:,.0f}/s": pace for pace in arguments.paces}
-        paces |= {f"{share:.0%}": share * sustained for share in (0.1, 0.5, 0.9)}
-        shares: dict[str, tuple[np.ndarray, float]] = {}
+        rates: dict[str, float] = {}
+        if not arguments.only_paces:
+            rates = _rates(bootstrap, book, arguments.events, console)
+            paces |= {f"{share:.0%}": share * rates[QUORUM] for share in (0.1, 0.5, 0.9)}
+        shares: dict[str, Latencies] = {}
         for load, pace in paces.items():
             console.print(f"latency at {load}")
             with namespace(bootstrap) as kafka:
@@ -228,17 +237,33 @@ def main() -> None:
     _show(rates, shares, arguments.json)
 
 
-def _show(rates: dict[str, float], shares: dict[str, tuple[np.ndarray, float]], path: Path | None) -> None:
+def _rates(bootstrap: str, book: Path, events: int, console: Console) -> dict[str, float]:
+    """Return the sustained events/s of each program."""
+    rates: dict[str, float] = {}
+    for name, count, program in (
+        ("aiokafka, batches", events, "aiokafka"),
+        ("Faust agent", events // 10, "faust"),
+        ("Faust agent with a table", events // 20, "faust-table"),
+        (QUORUM, events, ""),
+    ):
+        console.print(f"{name}: {count:,} events")
+        with namespace(bootstrap) as kafka:
+            fill(kafka, count)
+            rates[name] = peer_rate(kafka, count, program) if program else quorum_rate(kafka, count, book)
+    return rates
+
+
+def _show(rates: dict[str, float], shares: dict[str, Latencies], path: Path | None) -> None:
     table = Table(title="sustained")
     for column in ("", "events/s", "ratio to the Faust agent"):
         table.add_column(column, justify="right" if column else "left")
     for name, per_s in rates.items():
         table.add_row(name, f"{per_s:,.0f}", f"{per_s / rates['Faust agent']:.1f}")
     delays = Table(title="tick to order, ms")
-    for column in ("load", "events/s sent", "orders", "p50", "p99", "p99.9"):
+    for column in ("load", "events/s sent", "orders", "p50", "p99", "p99.9", f"cores: {', '.join(ROLES)}"):
         delays.add_column(column, justify="right")
     figures = {}
-    for share, (found, sent) in shares.items():
+    for share, (found, sent, cores) in shares.items():
         quantiles = [float(np.quantile(found, q)) if len(found) else float("nan") for q in (0.5, 0.99, 0.999)]
         figures[share] = {
             "events_per_s": sent,
@@ -247,8 +272,9 @@ def _show(rates: dict[str, float], shares: dict[str, tuple[np.ndarray, float]], 
             "p99": quantiles[1],
             "p99.9": quantiles[2],
         }
-        delays.add_row(share, f"{sent:,.0f}", f"{len(found):,}", *(f"{value:.1f}" for value in quantiles))
-    Console(width=100).print(table, delays)
+        used = ", ".join(f"{each:.2f}" for each in cores)
+        delays.add_row(share, f"{sent:,.0f}", f"{len(found):,}", *(f"{value:.1f}" for value in quantiles), used)
+    Console(width=100).print(*([table] if rates else []), delays)
     if path is not None:
         path.write_text(json.dumps({"events_per_s": rates, "tick_to_order_ms": figures}, indent=2))
 

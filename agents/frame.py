@@ -168,21 +168,27 @@ class Frame:
     def of_events(cls, events: Sequence[Event], instruments: tuple[str, ...]) -> Frame:
         """Return a frame of market events, which must be in journal order and have keys among `instruments`."""
         index = {name: i for i, name in enumerate(instruments)}
-        rows = [_row(event) for event in events]
-        numbers = [_number(event, kind, values) for event, (kind, values) in zip(events, rows, strict=True)]
-        ids = tuple("" if ours else event.id for event, (_, ours) in zip(events, numbers, strict=True))
+        # Two flat lists, since numpy is slow to read a list of rows, and a live frame has only a few.
+        ints: list[int] = []
+        floats: list[float] = []
+        ids: list[str] = []
+        for event in events:
+            kind, values = _row(event)
+            number, is_derived = _number(event, kind, values)
+            ints += kind, index[event.key], number, event.occurred_at, event.observed_at
+            floats += values
+            ids.append("" if is_derived else event.id)
+        columns = np.array(ints, np.int64).reshape(-1, 5).T.copy()
+        table = np.array(floats, np.float64).reshape(-1, WIDTH)
         return cls(
             instruments,
-            np.array([kind for kind, _ in rows], np.int64),
-            np.array([index[event.key] for event in events], np.int64),
-            np.array([number for number, _ in numbers], np.int64),
-            np.array([event.occurred_at for event in events], np.int64),
-            np.array([event.observed_at for event in events], np.int64),
-            # One flat sequence, since numpy takes three times as long to read a list of rows.
-            np.fromiter(chain.from_iterable(values for _, values in rows), np.float64, WIDTH * len(rows)).reshape(
-                -1, WIDTH
-            ),
-            ids if any(ids) else (),
+            columns[0],
+            columns[1],
+            columns[2],
+            columns[3],
+            columns[4],
+            table,
+            tuple(ids) if any(ids) else (),
         )
 
 

@@ -35,38 +35,16 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.streams.desk.progress import part_key, processed
+from quorum.streams.paper.state import Offsets, PaperState
 
 Order = OrderRequested | CancelRequested
 Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
 """Maximum number of entries kept while the desk is behind. Later ones are read again once it catches up."""
+MAX_UNSEEN_ROWS = 1_000
+"""Maximum number of market events kept from an exchange without orders. Any other entry also passes them on."""
 COMPRESSION = 1
 PART = "executor"
-
-
-class Offsets(msgspec.Struct, frozen=True):
-    """Where to continue reading, in the book's partition of each topic."""
-
-    journal: int = 0
-    orders: int = 0
-    progress: int = 0
-    books: int = 0
-    fills: int = 0
-    """Fills from this offset on may be generated again by reprocessing."""
-
-
-class PaperState(msgspec.Struct, frozen=True):
-    """Contents of a snapshot."""
-
-    settings: str
-    exchange: bytes
-    orders: int
-    told_seq: int
-    told_orders: int
-    held: list[bytes]
-    produced: list[str]
-    offsets: Offsets
-    ended: list[str] = []
 
 
 class PaperBook:
@@ -99,6 +77,8 @@ class PaperBook:
         self._orders: dict[str, tuple[int, Order]] = {}
         self._pending_answers: list[tuple[int, int, Answer]] = []
         self._answer_count = 0
+        self._rows: list[Event] = []
+        """Market events up to `seq` that the exchange has not seen yet, because no order needs them."""
         self._rows_ahead = 0
         self._produced: set[str] = set()
         self._ended: set[str] = set()
@@ -156,10 +136,12 @@ class PaperBook:
 
         For a host that journals nothing in between: in a replay, the exchange sees a row before the desk does.
         """
+        self._process_rows()
         if row is None:
             self._emit_due(now)
         else:
-            self._process_rows([row])
+            self._rows.append(row)
+            self._process_rows()
             self._rows_ahead += 1
         self.now = max(self.now, now)
 
@@ -177,8 +159,10 @@ class PaperBook:
                 f"book {self.name}: {self._arrived} orders up to entry {self._desk_seq}, but the desk reported "
                 f"{self._desk_orders}; check that desk and executor use the same journal"
             )
-        if self._arrived == self._desk_orders:
+        if self._entries and self._desk_seq > self.seq and self._arrived == self._desk_orders:
             self._process([order for _, order in self._orders.values() if order.seq <= self._desk_seq])
+            if self._rows and (self.exchange.working or len(self._rows) > MAX_UNSEEN_ROWS):
+                self._process_rows()
 
     @property
     def is_missing_orders(self) -> bool:
@@ -211,34 +195,29 @@ class PaperBook:
         orders: dict[int, list[Order]] = {}
         for order in due:
             orders.setdefault(order.seq, []).append(order)
-        rows: list[Event] = []
         while self._entries and self._entries[0][1].seq <= self._desk_seq:
             entry = self._entries[0][1]
             if type(entry) is BookChangeRequested and entry.seq not in self._decisions:
                 break  # the desk's answer is still on its way
             self._entries.popleft()
             if type(entry) is BookChangeRequested:
-                self._process_rows(rows)
-                rows = []
+                self._process_rows()
                 _, answer = self._decisions.pop(entry.seq)
                 if isinstance(answer, BookChanged):
                     self._apply_settings(book_of(answer.settings))
             elif type(entry) in MARKET_EVENTS and self._rows_ahead:
                 self._rows_ahead -= 1
             elif type(entry) in MARKET_EVENTS:
-                rows.append(entry)
+                self._rows.append(entry)
             else:
-                self._process_rows(rows)
-                rows = []
+                self._process_rows()
                 self._emit_due(entry.observed_at)
                 if type(entry) is FundingSettled:
                     self._queue_answers(self.exchange.on_funding(entry))
             self.seq, self.now = entry.seq, entry.observed_at
             if entry.seq in orders:
-                self._process_rows(rows)
-                rows = []
+                self._process_rows()
                 self._execute(orders.pop(entry.seq))
-        self._process_rows(rows)
 
     def _execute(self, orders: Iterable[Order]) -> None:
         for order in orders:
@@ -248,9 +227,9 @@ class PaperBook:
             del self._orders[order.id]
             self.orders += 1
 
-    def _process_rows(self, rows: Sequence[Event]) -> None:
-        """Show the exchange a run of market events, and emit the answers that fall due in between."""
-        rows = self._relevant_rows(rows) if rows else []
+    def _process_rows(self) -> None:
+        """Show the exchange the market events that it has not seen, and emit the answers that fall due in between."""
+        rows, self._rows = self._relevant_rows(self._rows) if self._rows else [], []
         if not rows:
             return
         exchange, frame = self.exchange, Frame.of_events(rows, self._instruments)
@@ -353,6 +332,7 @@ class PaperBook:
 
     def saved(self, next_offsets: Offsets) -> AccountSaved:
         """Return the state as an event. `next_offsets` is how far the topics were read; waiting records are reread."""
+        self._process_rows()
         state = PaperState(
             settings=self._settings,
             exchange=self.exchange.snapshot(),

@@ -34,7 +34,8 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
 from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, FILLS, JOURNAL, ORDERS, PROGRESS, headers_of, key_of
 from quorum.streams.monitoring import metrics
-from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
+from quorum.streams.paper.account import Answer, Order, PaperBook, snapshot_key
+from quorum.streams.paper.state import Offsets
 
 SNAPSHOT_EVERY_S = 30.0
 MAX_POLL_RECORDS = 500

@@ -177,6 +177,7 @@ class BookHost:
 
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
+        needed = self.bars_needed
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
             self.name,
@@ -185,8 +186,8 @@ class BookHost:
             due=self.running.due,
             orders=self.orders,
             requests=self.requests,
-            bars_needed=self.bars_needed,
-            warm_at=self.warm_at(),
+            bars_needed=needed,
+            warm_at=self.warm_at(needed),
         )
 
     @property
@@ -203,12 +204,12 @@ class BookHost:
             then, needed = self._estimate = seen, bars_needed_by(desk, self.now)
         return needed - (seen - then)
 
-    def warm_at(self) -> int:
-        """Return the time in ns at which the book will have the bars that its rule needs; 0 if it already has them.
+    def warm_at(self, needed: int) -> int:
+        """Return the time in ns at which `needed` more bars will have closed; 0 if none are needed.
 
         Assumes that a bar closes in every interval.
         """
-        desk, needed = self.running.desk, self.bars_needed
+        desk = self.running.desk
         if desk is None or not needed or not self.now:
             return 0
         bar_ns = desk.book.features.bar_s * NS_PER_S

@@ -175,7 +175,7 @@ class DeskPartition:
                 seq = max(host.seq, published[name].seq if name in published else 0) + 1
                 self._publisher.send(host.await_trust(host.untrusted, seq, time.time_ns()))
             elif needed := host.bars_needed:
-                until = datetime.fromtimestamp(host.warm_at() // NS_PER_S, UTC).isoformat()
+                until = datetime.fromtimestamp(host.warm_at(needed) // NS_PER_S, UTC).isoformat()
                 log.info("needs more bars before it trades", extra={"book": name, "bars": needed, "until": until})
         self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
 

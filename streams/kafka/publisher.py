@@ -21,6 +21,8 @@ from quorum.streams.kafka.wire import BY_BOOK, headers_of, key_of
 CONFIRM_S = 30.0
 DENIED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
 """Errors for a missing right to write. The second occurs if a user may write to no topic and so gets no producer id."""
+LINGER_MS = 1
+"""Time in which events share a request, such as the progress of a partition's books. `confirm` does not wait for it."""
 ANY_PARTITION = -1
 """Lets the client choose the partition by the key."""
 
@@ -31,7 +33,7 @@ class Publisher:
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
         self._kafka, self._clock = kafka, clock
-        self._producer = Producer(kafka.producer())
+        self._producer = Producer(kafka.producer() | {"linger.ms": LINGER_MS})
         self._failure: object = None
         self._undelivered: Message | None = None
         self._topic = ""

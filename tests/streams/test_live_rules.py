@@ -83,9 +83,9 @@ def test_a_desk_runs_no_code_from_a_journal_or_a_snapshot() -> None:
 def test_the_countdown_ends_on_the_bar_of_the_first_answer(series: str) -> None:
     host = BookHost("book", book_with(series, instruments=(BTC, ETH)))
     feed(host, clock(2))
-    needed, warm_at = host.bars_needed, host.warm_at()
+    needed, warm_at = host.bars_needed, host.processed().warm_at
     for n in range(needed):
-        assert (host.bars_needed, host.warm_at()) == (needed - n, warm_at)
+        assert (host.bars_needed, host.processed().warm_at) == (needed - n, warm_at)
         wanted = all_of(PositionWanted, feed(host, bar(3 + n, 100.0 + n), bar(3 + n, 50.0, key=ETH)))
         assert bool(wanted) == (n == needed - 1)
     assert (host.bars_needed, host.now) == (0, warm_at)

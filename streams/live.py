@@ -7,6 +7,8 @@ main thread's event loop. Roles do not depend on each other, so each can run alo
 from __future__ import annotations
 
 import asyncio
+import gc
+import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -23,6 +25,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.journal.pace import Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.denials import explain_failure
@@ -40,7 +43,20 @@ ROLES: tuple[Role, ...] = ("sequencer", "desk", "gateway", "executor")
 END_S = 20.0
 FOLLOW_S = 0.2
 """Seconds between checks whether a part's books have changed."""
+COLLECT_AFTER = 20_000
+"""New objects after which the garbage collector runs: more than a batch of records, which frees itself.
+
+With Python's 700, batches survive into the oldest generation. Collecting that one stops all roles for over 100 ms.
+"""
+SWITCH_S = 0.001
+"""Seconds that a thread waits for the interpreter lock, as after each call to Kafka. Python's default is 5 ms."""
 log = getLogger("quorum.worker")
+
+
+def tune_interpreter() -> None:
+    """Set up this process for short pauses. The command line calls this once."""
+    gc.set_threshold(COLLECT_AFTER)
+    sys.setswitchinterval(SWITCH_S)
 
 
 class Worker:
@@ -66,7 +82,7 @@ class Worker:
         self._name, self._start, self._extra_roles = name, start, dict(extra_roles or {})
         self._desk: DeskPart | None = None
         self._gateway_partitions: Callable[[], list[int]] = list
-        self._clock = SteadyClock()
+        self._clock, self._pace = SteadyClock(), Pace()
         health.probe("clock", self._clock.reason)
 
     def run(self, stopping: threading.Event) -> None:
@@ -124,7 +140,9 @@ class Worker:
 
     def _sequencer(self, partition: int) -> Sequencer:
         clock = self._clock
-        return Sequencer(self._kafka, partition, self._registry, start=self._start, clock=clock, latest=clock.latest)
+        return Sequencer(
+            self._kafka, partition, self._registry, start=self._start, clock=clock, latest=clock.latest, pace=self._pace
+        )
 
     def _executor(self, partition: int) -> PaperExecutor:
         return PaperExecutor(self._kafka, partition, clock=self._clock)

@@ -261,11 +261,12 @@ def _run(
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.denials import await_rights
     from quorum.streams.kafka.settings import kafka_from
-    from quorum.streams.live import Worker
+    from quorum.streams.live import Worker, tune_interpreter
     from quorum.streams.monitoring import logs
     from quorum.streams.monitoring.health import Health, serve
     from quorum.streams.shutdown import stop_on_signal
 
+    tune_interpreter()
     books = [load_book(path) for path in files.paths] if files else []
     if files and files.shadow:
         books = [shadow_of(book) for book in books]

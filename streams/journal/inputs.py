@@ -12,10 +12,10 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from logging import getLogger
 from operator import itemgetter
-from typing import Literal, cast
+from typing import Any, Literal
 
 import msgspec
-from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
@@ -130,7 +130,7 @@ class Inputs:
         return bool(self._incomplete or self._held or self._is_full)
 
     def poll(self, wait_s: float, gather_s: float) -> list[Record]:
-        """Return the next records in order. Wait up to `wait_s` for the first and up to `gather_s` for more."""
+        """Return the next records in order. Gather them for `gather_s`; if none came, wait up to `wait_s` for one."""
         ready = self._ready()
         if not ready:
             self._read(wait_s, gather_s)
@@ -161,12 +161,12 @@ class Inputs:
         return [record for _, record, _ in popped]
 
     def _read(self, wait_s: float, gather_s: float) -> None:
-        first = self._consumer.poll(wait_s)
-        messages = [] if first is None else [first, *self._consumer.consume(MAX_RECORDS - 1, gather_s)]
+        messages = self._consumer.consume(MAX_RECORDS, gather_s)
+        if not messages and (first := self._consumer.poll(max(wait_s - gather_s, 0.0))) is not None:
+            messages = [first, *self._consumer.consume(MAX_RECORDS - 1, 0)]
         self._is_full = len(messages) >= MAX_RECORDS
         read_before = sum(source.read for source in self._incomplete)
-        for message in messages:
-            self._add(message)
+        self._add(messages)
         self._held.sort(key=_time)  # stable: records of the same time stay in order of arrival
         if read_before != sum(source.read for source in self._incomplete):
             self._received_at = time.monotonic()
@@ -177,26 +177,29 @@ class Inputs:
                 f"no records from {silent.topic}/{silent.partition} for {IDLE_TIMEOUT_S:g} s; check the broker"
             )
 
-    def _add(self, message: Message) -> None:
-        source = self._sources[cast("tuple[str, int]", (message.topic(), message.partition()))]
-        error, offset = message.error(), cast("int", message.offset())
-        if error is not None:
-            if error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
-                raise KafkaException(error)
-            source.read = max(source.read, offset)  # skips transaction markers
-            return
-        if offset < source.read:
-            return  # redelivered after a pause
-        source.read = offset + 1
-        value, written_ms = message.value(), message.timestamp()[1]
-        head = head_of(value)
-        # A record cannot have been observed after it was written, even if it claims so.
-        source.latest = max(source.latest, min(head.observed_at, written_ms * NS_PER_MS + NS_PER_S))
-        if not self._is_relevant(source.topic, head):
-            return
-        source.held_bytes += _size(value)
-        record = Record(source.topic, source.at.partition, offset, written_ms, value)
-        self._held.append((source.latest, record, source))
+    def _add(self, messages: Sequence[Any]) -> None:
+        """Hold the relevant records. Every sequencer runs this loop for every record, so it avoids calls."""
+        sources, is_relevant, hold = self._sources, self._is_relevant, self._held.append
+        for message in messages:
+            source, offset = sources[message.topic(), message.partition()], message.offset()
+            if (error := message.error()) is not None:
+                if error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
+                    raise KafkaException(error)
+                source.read = max(source.read, offset)  # skips transaction markers
+                continue
+            if offset < source.read:
+                continue  # redelivered after a pause
+            source.read = offset + 1
+            value, written_ms = message.value(), message.timestamp()[1]
+            head = head_of(value)
+            at = head.observed_at
+            if at > source.latest:
+                # A record cannot have been observed after it was written, even if it claims so.
+                limit = written_ms * NS_PER_MS + NS_PER_S
+                source.latest = at if at <= limit else max(source.latest, limit)
+            if is_relevant(source.topic, head):
+                source.held_bytes += _size(value)
+                hold((source.latest, Record(source.topic, source.at.partition, offset, written_ms, value), source))
 
     def _pause_and_resume(self) -> None:
         pause = [

@@ -39,7 +39,7 @@ _NO_BOOKS: Sequence[str] = ()
 _PUBLIC_TYPES = {kind.__name__: topic for kind, topic in TOPIC_OF.items() if topic in PUBLIC}
 
 
-class Head(msgspec.Struct, frozen=True):
+class Head(msgspec.Struct, frozen=True, gc=False):
     """The identifying fields of a record, decoded without the rest. All are empty if the record cannot be decoded."""
 
     type: str = ""
@@ -106,7 +106,7 @@ class Intake:
 
     def is_unread(self, topic: str, head: Head) -> bool:
         """Return whether a record is market data or a text that no book reads."""
-        return bool(head.key) and _PUBLIC_TYPES.get(head.type) == topic and not self.readers(topic, head.key)
+        return not self.readers(topic, head.key) and _PUBLIC_TYPES.get(head.type) == topic and head.key != ""
 
     def readers(self, topic: str, key: str) -> Sequence[str]:
         """Return the books that read market data or texts with this key."""

@@ -26,6 +26,7 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.inputs import Inputs
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of
+from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
@@ -40,13 +41,6 @@ COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
 TICK_NS = NS_PER_S
 BEHIND_NS = 5 * NS_PER_S
 """Age in ns above which an event is old: books open no positions on it."""
-MIN_GATHER_S, MAX_GATHER_S = 0.01, 0.1
-"""Minimum and maximum time to gather records for one transaction, in seconds.
-
-Within these bounds it equals the duration of the last transaction. Transactions then take at most half the time,
-however many sequencers share a machine. The minimum applies per book that got inputs in the last transaction, because
-desk and executor pay for each book in each journal record, however few entries it has.
-"""
 SAVE_S = 60.0
 """Maximum time between writes of the input positions, in seconds. With a book, clock entries write them each second."""
 WAIT_S = 0.5
@@ -65,12 +59,13 @@ class Sequencer:
         start: Literal["earliest", "latest"] = "latest",
         clock: Callable[[], int] = time.time_ns,
         latest: Callable[[], int] = time.time_ns,
+        pace: Pace | None = None,
     ) -> None:
         """Create a sequencer for the books of `registry`, which the caller has loaded and keeps up to date.
 
         `start` is where a new book begins to read its inputs: at the earliest available record, or with events observed
         after the book began. `clock` returns the time in ns, `latest` the latest time that senders may legitimately
-        use.
+        use. The sequencers of one worker share a `pace`.
         """
         self._kafka, self._partition, self._registry = kafka, partition, registry
         self._start, self._steady, self._latest = start, clock, latest
@@ -87,7 +82,8 @@ class Sequencer:
         self._letters: list[RecordRefused] = []
         self._alerts: list[AlertRaised] = []
         self._next_tick = self._current_at = self._extended_at = 0
-        self._gather_s = MIN_GATHER_S
+        self._pace = pace or Pace()
+        self._gather_until_s = 0.0
         self._written_s = 0.0
         self._meter = SequencerMeter(partition)
         self.entries = 0
@@ -196,8 +192,9 @@ class Sequencer:
             records = inputs.poll(WAIT_S, 0.0)
         else:
             until_tick_s = max((self._next_tick - self._clock()) / NS_PER_S, 0.0)
-            records = inputs.poll(min(until_tick_s, WAIT_S), self._gather_s)
-        now = self._clock()
+            records = inputs.poll(min(until_tick_s, WAIT_S), max(self._gather_until_s - time.monotonic(), 0.0))
+        began_s, now = time.monotonic(), self._clock()
+        self._gather_until_s = began_s + TRANSACTION_S  # also if all records are for other partitions
         latest = NEVER if self._clock.is_ahead else self._latest()
         lines: list[bytes] = []
         before = dict(self._journal.seqs)
@@ -211,7 +208,9 @@ class Sequencer:
             self._meter.lags(inputs.ends(), self._journal.offsets)
         self._meter.processed(record.topic for record in records)
         if lines or self._letters or time.monotonic() > self._written_s + SAVE_S:
-            self._write(lines, busy_books)
+            self._write(lines)
+        if busy_books:
+            self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
 
     def _is_current(self, inputs: Inputs, records: Sequence[Record], now: int) -> bool:
         """Return whether no records from before `now` are left on the inputs.
@@ -230,15 +229,15 @@ class Sequencer:
 
     def _is_relevant(self, topic: str, head: Head) -> bool:
         """Return whether a record concerns a book of this partition, or this sequencer has to refuse it."""
+        if topic in PUBLIC:
+            if not self._intake.is_unread(topic, head):
+                return True
+            if self._refuses_for_all:
+                self._meter.unread(topic)
+            return False
         if topic == CONTROL:
             return self._is_for_partition(head)
-        if topic not in PUBLIC:
-            return self._refuses_for_all or self._intake.knows(head.name)
-        if self._intake.readers(topic, head.key) or not self._intake.is_unread(topic, head):
-            return True
-        if self._refuses_for_all:
-            self._meter.unread(topic)
-        return False
+        return self._refuses_for_all or self._intake.knows(head.name)
 
     def _process(self, record: Record, now: int, latest: int, lines: list[bytes]) -> None:
         """Journal a record for each of our books that it concerns, or refuse it if that is this sequencer's task."""
@@ -252,11 +251,11 @@ class Sequencer:
             return
         event, books = accepted
         if record.topic in PUBLIC:
-            books = [book for book in books if event.observed_at >= self._start_times.get(book, NEVER)]
-        elif partition_of(books[0]) != self._partition:
-            return
-        for book in books:
-            self._append(event, book, now, lines)
+            for book in books:
+                if event.observed_at >= self._start_times.get(book, NEVER):
+                    self._append(event, book, now, lines)
+        elif partition_of(books[0]) == self._partition:
+            self._append(event, books[0], now, lines)
 
     def _append(self, event: Event, book: str, now: int, lines: list[bytes]) -> None:
         """Journal an event. Precede it with a `BacklogFound` if it is old."""
@@ -278,11 +277,9 @@ class Sequencer:
         found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
         lines.append(self._journal.entry(found, book))
 
-    def _write(self, lines: list[bytes], busy_books: int) -> None:
-        began_s = time.monotonic()
+    def _write(self, lines: list[bytes]) -> None:
         self._journal.write(lines, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
-        self._gather_s = min(max(self._written_s - began_s, MIN_GATHER_S * max(busy_books, 1)), MAX_GATHER_S)
         self.entries += len(lines)
         self.refused += len(self._letters)
         self._meter.wrote(self._journal.seqs, self._letters)

@@ -11,7 +11,7 @@ MAX_PAYLOAD_BYTES = 500_000
 """Maximum number of bytes of a refused record that its dead letter keeps."""
 
 
-class Record(msgspec.Struct, frozen=True):
+class Record(msgspec.Struct, frozen=True, gc=False):
     """A record of an input topic."""
 
     topic: str

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
@@ -21,7 +20,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.live import follow, namespace, rate, running
+from benchmarks.live import cpu_seconds, follow, namespace, rate, running
 from benchmarks.live_peers import run_app
 from deploy.kafka.broker import Broker
 from quorum.connectors.processed.bars import INTERVALS
@@ -111,18 +110,17 @@ def measure(bootstrap: str, ticks: int, command: list[str]) -> tuple[float, floa
     with namespace(bootstrap) as kafka:
         fill(kafka, ticks)
         places = [TopicPartition(kafka.name("bars"), n, 0) for n in range(PARTITIONS)]
-        used: list[tuple[int, int]] = []
+        used: list[tuple[int, float]] = []
 
         with running(kafka, command) as (pid,):
 
             def reached(bars: int, _message: object) -> int:
                 done = int(bars * TICKS_A_BAR)
-                stat = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-                used.append((done, sum(map(int, stat[11:13]))))
+                used.append((done, cpu_seconds(pid)))
                 return done
 
             found = follow(kafka, places, int(ticks * 0.7), reached)
-    cpu_s = (used[-1][1] - used[0][1]) / os.sysconf("SC_CLK_TCK")
+    cpu_s = used[-1][1] - used[0][1]
     return rate(found, found[-1][0]), (used[-1][0] - used[0][0]) / cpu_s
 
 

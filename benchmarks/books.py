@@ -167,7 +167,7 @@ def _print(results: Sequence[Result], ticks_per_s: float) -> None:
 def _plot(results: Sequence[Result]) -> str:
     line = Line(
         "Processor time of a live event by the number of books",
-        [(result.books, result.us_per_entry / 1000) for result in results],
+        [(result.books, result.us_per_entry / 100) for result in results],  # the axis begins at 0.05
         [f"{result.books}: {result.us_per_entry:,.0f} µs" for result in results],
     )
     return drawn([line])

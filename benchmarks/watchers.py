@@ -24,7 +24,7 @@ from typing import NamedTuple
 import numpy as np
 from confluent_kafka import TopicPartition
 
-from benchmarks.live import PATIENCE_S, follow, namespace, running
+from benchmarks.live import PATIENCE_S, cpu_seconds, follow, namespace, running
 from benchmarks.watchers_clients import ScriptedPage, Watcher, browse, listen, session
 from benchmarks.watchers_load import DESCRIPTION, SYMBOLS, watched_book
 from deploy.kafka.broker import Broker
@@ -63,8 +63,7 @@ def measure(seconds: float, *pids: int) -> Phase:
     """Wait, and measure the CPU time of processes."""
 
     def used_s() -> Floats:
-        stats = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
-        return np.array([int(stat[11]) + int(stat[12]) for stat in stats]) / os.sysconf("SC_CLK_TCK")
+        return np.array([cpu_seconds(pid) for pid in pids])
 
     start, before = time.time_ns(), used_s()
     time.sleep(seconds)

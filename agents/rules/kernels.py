@@ -44,12 +44,10 @@ def _compiled(rule: Callable[P, R], **options: Any) -> Callable[P, R]:  # noqa: 
 def inlined(rule: Callable[P, R]) -> Callable[P, R]:
     """Compile a rule over scalars so that kernels inline it. Called from Python, it is a kernel itself.
 
-    A call would pass the rule's many scalars through memory, which costs more than most rules do.
+    A call would pass the rule's many scalars through memory, which costs more than most rules do. LLVM does the
+    inlining: numba's own would infer the rule's types again at every use, which doubles the time to compile.
     """
-    compiled = numba.njit(cache=True, error_model="numpy", fastmath=False, inline="always")
-    made = cast("Callable[P, R]", compiled(rule))
-    _digests[made] = _digest(rule)
-    return made
+    return _compiled(rule, _nrt=False, forceinline=True)
 
 
 class Specialized(Generic[P, R]):

@@ -3,29 +3,52 @@
 Faust manages group membership, partitions and offsets; `streams.desk.worker` processes the records. The journal is
 written in transactions, so the desk reads only committed records. A record is acknowledged once its outputs have been
 delivered.
+
+One Faust event contains all records that a fetch returned for a partition. Faust passes each event between threads and
+tasks several times, and each step waits for the interpreter lock. A desk that falls behind gets larger events, so it
+catches up.
 """
 
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any, cast
 
 import faust
+from aiokafka import ConsumerRecord
 from faust.transport.drivers.aiokafka import Transport
 from faust.types import TP
+from faust.types.tuples import ConsumerMessage
 
 from quorum.schemas.book.book import Book
+from quorum.schemas.topics import PARTITIONS
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.kafka import faust as fausthost
-from quorum.streams.kafka.faust import CommittedConsumer
+from quorum.streams.kafka.faust import CommittedConsumer, CommittedThread
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL
 
+Records = Sequence[ConsumerRecord[bytes, bytes]]
+
+
+class _JournalThread(CommittedThread):
+    async def _fetch_records(self, *args: Any, **kwargs: Any) -> dict[TP, list[Records]]:  # noqa: ANN401 - Faust's own
+        fetched = await super()._fetch_records(*args, **kwargs)
+        return {place: [records] for place, records in fetched.items() if records}
+
 
 class _JournalConsumer(CommittedConsumer):
+    def _new_consumer_thread(self) -> _JournalThread:
+        return _JournalThread(self, loop=self.loop, beacon=self.beacon)
+
+    def _to_message(self, tp: TP, record: Records) -> ConsumerMessage:
+        return self.wrap(tp, record[-1].offset, record)
+
     async def _add_gap(self, tp: TP, offset_from: int, offset_to: int) -> None:
         """Ignore offsets without a record: those of transaction markers and aborted records."""
 
@@ -65,6 +88,7 @@ def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path 
         consumer_auto_offset_reset="earliest",
         broker_commit_interval=1.0,
         broker_max_poll_records=50,
+        stream_buffer_maxsize=PARTITIONS,  # further records wait on the broker, and arrive together
     )
     journal = app.topic(
         kafka.name(JOURNAL), key_type=bytes, value_type=bytes, key_serializer="raw", value_serializer="raw"
@@ -72,12 +96,21 @@ def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path 
 
     @app.agent(journal, concurrency=1)
     async def decide(stream: faust.StreamT[bytes]) -> None:
-        loop = asyncio.get_running_loop()
-        async for event in stream.events():
-            message = event.message
-            await loop.run_in_executor(None, desk.process, message.partition, message.offset, event.value)
+        loop, ended = asyncio.get_running_loop(), threading.Event()
+        try:
+            async for event in stream.events():
+                await loop.run_in_executor(None, _process, desk, cast("Records", event.message.value), ended)
+        finally:
+            ended.set()
 
     return app
+
+
+def _process(desk: DeskAgent, records: Records, ended: threading.Event) -> None:
+    """Process records until the agent has ended. The next desk finds the rest by the books' positions."""
+    for record in records:
+        if not ended.is_set():
+            desk.process(record.partition, record.offset, record.value or b"")
 
 
 class DeskAgent:

@@ -90,7 +90,8 @@ class Snapshots:
 
     def poll(self) -> None:
         """Report states that could not be saved."""
-        self._producer.poll(0)
+        if len(self._producer):  # polling gives up the interpreter lock
+            self._producer.poll(0)
 
     def finish(self) -> None:
         """Wait up to `FLUSH_TIMEOUT_S` for pending states, and report failures as in `poll`."""

@@ -15,6 +15,7 @@ import aiokafka
 import faust
 from faust.transport.drivers.aiokafka import AIOKafkaConsumerThread, Consumer, Transport
 from faust.types import TP
+from faust.types.tuples import ConsumerMessage
 from mode import CrashingSupervisor
 
 from quorum.schemas.errors import KafkaError
@@ -51,6 +52,14 @@ class CommittedConsumer(Consumer):
 
     def _new_consumer_thread(self) -> AIOKafkaConsumerThread:
         return CommittedThread(self, loop=self.loop, beacon=self.beacon)
+
+    def on_buffer_full(self, tp: TP) -> None:
+        """Keep fetching the partition. The consumer then waits for space in the queue; Faust would sleep for 1 s."""
+
+    def wrap(self, tp: TP, offset: int, value: Any) -> ConsumerMessage:  # noqa: ANN401 - Faust passes it on unread
+        """Return a message whose value stands for several records."""
+        generation = self.app.consumer_generation_id
+        return ConsumerMessage(*tp, offset, 0.0, 0, None, None, value, None, 0, 0, tp, generation_id=generation)
 
     def verify_event_path(self, now: float, tp: TP) -> None:
         """Check nothing: Faust's check reports every partition that a worker has just received.

@@ -103,14 +103,9 @@ class FetchConsumer(CommittedConsumer):
             return False
         return True
 
-    def on_buffer_full(self, tp: TP) -> None:
-        """Keep fetching the partition. The consumer then waits for space in the queue; Faust would sleep for 1 s."""
-
     def _to_message(self, tp: TP, record: Fetched) -> ConsumerMessage:
         """Wrap a fetch as a message. Its offset is that of the next fetch, so it increases even without records."""
-        value: Any = record
-        generation = self.app.consumer_generation_id
-        return ConsumerMessage(*tp, record.end, 0.0, 0, None, None, value, None, 0, 0, tp, generation_id=generation)
+        return self.wrap(tp, record.end, record)
 
 
 class FetchTransport(Transport):

@@ -43,28 +43,43 @@ class SteadyClock:
         """Start at the wall clock's time, which may be wrong."""
         self._wall, self._uptime = wall, uptime
         self._now, self._at = wall(), uptime()
+        self._reading = self._now, self._at
+        """The last complete result, with its uptime."""
         self._latest = self._now
         self._jump_ns = self._jumped_at = 0
         self._lock = threading.Lock()
 
     def __call__(self) -> int:
-        """Return the time in ns."""
-        with self._lock:
-            at = self._uptime()
-            elapsed, self._at = at - self._at, at
-            self._now += elapsed
-            self._latest += elapsed
-            ahead = self._wall() - self._now
-            if abs(ahead) <= JUMP_NS:
-                drift = max(-elapsed // SLEW, min(ahead, elapsed // SLEW))
-                self._now += drift
-                self._latest += drift
-                self._clear_jump()
-            elif self._is_lasting(ahead):
-                self._follow(ahead, max(ahead, -elapsed // 2))
-            self._latest = max(self._latest, self._now)
-            metrics.CLOCK_JUMP.set(self._jump_ns / NS_PER_S)
+        """Return the time in ns.
+
+        No caller waits for another. One that did would get the lock and then wait for the interpreter, so that the next
+        caller waits too, and the roles of a busy worker would spend their time in that queue.
+        """
+        if not self._lock.acquire(blocking=False):
+            now, at = self._reading
+            return now + (self._uptime() - at) // 2  # the clock never runs slower, so no later reading is earlier
+        try:
+            self._advance()
             return self._now
+        finally:
+            self._lock.release()
+
+    def _advance(self) -> None:
+        at = self._uptime()
+        elapsed, self._at = at - self._at, at
+        self._now += elapsed
+        self._latest += elapsed
+        ahead = self._wall() - self._now
+        if abs(ahead) <= JUMP_NS:
+            drift = max(-elapsed // SLEW, min(ahead, elapsed // SLEW))
+            self._now += drift
+            self._latest += drift
+            self._clear_jump()
+        elif self._is_lasting(ahead):
+            self._follow(ahead, max(ahead, -elapsed // 2))
+        self._latest = max(self._latest, self._now)
+        metrics.CLOCK_JUMP.set(self._jump_ns / NS_PER_S)
+        self._reading = self._now, at
 
     def latest(self) -> int:
         """Return the latest time in ns that may be correct.

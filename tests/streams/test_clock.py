@@ -105,3 +105,18 @@ def test_a_journal_ahead_of_the_clock_advances_slowly_until_caught_up(caplog: py
     assert seen == [START + 60 * NS_PER_S + second * NS_PER_S // 2 for second in range(121)]
     now += HOUR
     assert clock() == now
+
+
+def test_a_caller_neither_waits_for_another_nor_gets_a_time_that_is_taken_back() -> None:
+    uptime, meanwhile = [0], list[int]()
+
+    def wall() -> int:
+        if uptime[0]:  # another caller arrives while the clock is being read
+            meanwhile.append(clock())
+        return 1_000 * NS_PER_S + uptime[0]
+
+    clock = SteadyClock(wall, lambda: uptime[0])
+    before = clock()
+    uptime[0] = NS_PER_S
+    after = clock()
+    assert before < meanwhile[0] <= after

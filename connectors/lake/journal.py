@@ -24,9 +24,10 @@ from quorum.connectors.lake.layout import (
     by_hour,
     by_timestamp,
     name_of,
+    raw_records,
     raw_table,
-    rows_of,
     table_of,
+    values_of,
 )
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
@@ -74,18 +75,15 @@ def records(tables: Sequence[tuple[str, pa.Table]]) -> list[KafkaRecord]:
     lines: dict[int, list[tuple[int, bytes]]] = {}
     for kind, table in tables:
         if kind == TOPIC:
-            for offset, position, line in zip(
-                *(table[name].to_pylist() for name in ("offset", "entry", "event")), strict=True
-            ):
+            columns = (values_of(table[name]) for name in ("offset", "entry", "event"))
+            for offset, position, line in zip(*columns, strict=True):
                 lines.setdefault(offset, []).append((position, line))
     found = []
     for kind, table in tables:
         if kind == RECORDS:
-            for count, row in zip(table["entries"].to_pylist(), rows_of(table), strict=True):
-                offset, timestamp_ms, timestamp_type, _, key, headers, value = row
-                if count:
-                    value = b"\n".join(line for _, line in sorted(lines.get(offset, [])))
-                found.append(KafkaRecord(offset, timestamp_ms, timestamp_type, key, headers or b"", value))
+            for count, record in zip(values_of(table["entries"]), raw_records(table), strict=True):
+                entries = sorted(lines.get(record.offset, []))
+                found.append(replace(record, value=b"\n".join([line for _, line in entries])) if count else record)
     return found
 
 

@@ -8,6 +8,9 @@ from itertools import islice
 from struct import Struct
 
 import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from quorum.schemas.wire import Headers
 
@@ -15,6 +18,8 @@ _FRAME = Struct("<qqbiIi")
 """Offset, timestamp, timestamp type, and the lengths of key, headers and value. Length -1 is null, as distinct from
 empty.
 """
+_FRAMES = np.dtype("<i8,<i8,i1,<i4,<u4,<i4")
+"""`_FRAME` for many records."""
 _DIGESTED_AT_ONCE = 1_024
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder(list[tuple[str, bytes | None]]).decode
@@ -66,4 +71,20 @@ def content_sha256(records: Iterable[KafkaRecord]) -> str:
                 value or b"",
             )
         digest.update(b"".join(parts))
+    return digest.hexdigest()
+
+
+def table_sha256(table: pa.Table) -> str:
+    """Return the `content_sha256` of the records in a `raw_table`, without a Python object for each."""
+    digest = sha256()
+    for batch in table.to_batches(_DIGESTED_AT_ONCE):
+        if not batch.num_rows:
+            continue
+        parts = [batch[name] for name in ("record_key", "headers", "value")]
+        fields = [batch[name] for name in ("offset", "timestamp_ms", "timestamp_type")]
+        fields += [pc.binary_length(part).fill_null(-1) for part in parts]
+        packed_frames = pa.py_buffer(np.rec.fromarrays([field.to_numpy() for field in fields], _FRAMES).tobytes())
+        frames = pa.Array.from_buffers(pa.binary(_FRAME.size), batch.num_rows, [None, packed_frames])
+        joined = pc.binary_join_element_wise(frames.cast(pa.binary()), *parts, b"", null_handling="replace")
+        digest.update(joined.buffers()[2][: pc.sum(pc.binary_length(joined)).as_py()])
     return digest.hexdigest()

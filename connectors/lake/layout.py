@@ -85,7 +85,7 @@ def by_timestamp(folder: str, name: str, table: pa.Table) -> Iterator[DataFile]:
     yield from by_hour(folder, name, table, times)
 
 
-def table_of(columns: Mapping[str, Sequence[Any]], schema: pa.Schema) -> pa.Table:
+def table_of(columns: Mapping[str, Any], schema: pa.Schema) -> pa.Table:
     """Return a table with these columns and this schema."""
     return pa.table([_array(columns[field.name], field.type) for field in schema], schema=schema)
 
@@ -96,36 +96,27 @@ def _array(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
     return pa.array(values, kind)
 
 
-def position_columns(partition: int, records: Sequence[KafkaRecord]) -> dict[str, Sequence[Any]]:
-    """Return the `RECORD_COLUMNS` with the position of each record and which of its parts are null."""
-    keys, values = [record.key for record in records], [record.value for record in records]
-    nulls = [0] * len(records)
-    if None in keys or None in values:
-        nulls = [
-            NULL_KEY * (key is None) + NULL_VALUE * (value is None) for key, value in zip(keys, values, strict=True)
-        ]
-    return {
-        "partition": [partition] * len(records),
+def raw_table(partition: int, records: Sequence[KafkaRecord]) -> pa.Table:
+    """Return a table of uninterpreted records."""
+    keys = pa.array([record.key for record in records], pa.binary())
+    values = pa.array([record.value for record in records], pa.binary())
+    columns = {
+        "partition": np.full(len(records), partition, np.int32),
         "offset": [record.offset for record in records],
         "timestamp_ms": [record.timestamp_ms for record in records],
         "timestamp_type": [record.timestamp_type for record in records],
-        "nulls": nulls,
-    }
-
-
-def raw_table(partition: int, records: Sequence[KafkaRecord]) -> pa.Table:
-    """Return a table of uninterpreted records."""
-    columns = position_columns(partition, records) | {
-        "record_key": [record.key for record in records],
+        "nulls": NULL_KEY * np.asarray(keys.is_null(), np.int8) + NULL_VALUE * np.asarray(values.is_null(), np.int8),
+        "record_key": keys,
         "headers": [record.headers for record in records],
-        "value": [record.value for record in records],
+        "value": values,
     }
     return table_of(columns, RECORD_COLUMNS)
 
 
-def rows_of(table: pa.Table) -> Iterator[tuple[int, int, int, int, bytes | None, bytes | None, bytes | None]]:
-    """Yield the `RECORD_COLUMNS` of each row, without the partition."""
-    return zip(*(values_of(table[name]) for name in RECORD_COLUMNS.names[1:]), strict=True)
+def raw_records(table: pa.Table) -> list[KafkaRecord]:
+    """Return the records of a `raw_table`."""
+    names = ("offset", "timestamp_ms", "timestamp_type", "record_key", "headers", "value")
+    return list(map(KafkaRecord, *(values_of(table[name]) for name in names)))
 
 
 def values_of(column: pa.ChunkedArray) -> list[Any]:
@@ -138,7 +129,7 @@ def values_of(column: pa.ChunkedArray) -> list[Any]:
         array = column.combine_chunks()
         names = array.dictionary.to_pylist()
         return [names[index] for index in array.indices.to_numpy().tolist()]
-    if not column.null_count and (pa.types.is_integer(column.type) or pa.types.is_floating(column.type)):
+    if column.type == pa.binary() or (pa.types.is_primitive(column.type) and not column.null_count):
         found: list[Any] = column.to_numpy().tolist()
         return found
     values: list[Any] = column.to_pylist()

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from quorum.connectors.lake.kept import KafkaRecord, content_sha256
-from quorum.connectors.lake.layout import chain_folder
+import pyarrow as pa
+
+from quorum.connectors.lake.kept import KafkaRecord, table_sha256
+from quorum.connectors.lake.layout import chain_folder, raw_table
 from quorum.connectors.lake.links import Head, Manifest, Plan, digest_of, encode, file_of, read_link
 from quorum.connectors.lake.records import files_of
 from quorum.connectors.store.protocol import Store
@@ -71,26 +73,27 @@ class Chain:
             raise StoreError(f"{self._store.where}/{self._key(first, 'json')}: already exists; {_RIVAL}")
         return next_
 
-    def commit(self, first: int, next_: int, records: Sequence[KafkaRecord]) -> Manifest:
+    def commit(self, first: int, next_: int, records: Sequence[KafkaRecord] | pa.Table) -> Manifest:
         """Write a segment's files, then its manifest. Both may already exist after a crash.
 
-        `records` are those of [first, next_), in the order of their offsets. Raises StoreError if a different segment
-        has been committed there, and ValueError if the segment does not follow the newest one.
+        `records` are those of [first, next_) in the order of their offsets, or their `raw_table`. Raises StoreError if
+        a different segment has been committed there, and ValueError if the segment does not follow the newest one.
         """
         if self._next not in {None, first} or not first < next_:
             raise ValueError(f"{self._topic}/{self._partition}: [{first}, {next_}) does not follow {self._next}")
-        if records and not first <= records[0].offset <= records[-1].offset < next_:
+        table = records if isinstance(records, pa.Table) else raw_table(self._partition, records)
+        if len(table) and not first <= table["offset"][0].as_py() <= table["offset"][-1].as_py() < next_:
             raise ValueError(f"{self._topic}/{self._partition}: records are outside [{first}, {next_})")
-        files = files_of(self._topic, self._partition, first, records)
+        files = files_of(self._topic, self._partition, first, table)
         manifest = Manifest(
             topic=self._topic,
             partition=self._partition,
             first=first,
             next=next_,
-            rows=len(records),
+            rows=len(table),
             observed_from=min((file.first_at for file in files), default=0),
             observed_to=max((file.last_at for file in files), default=0),
-            content_sha256=content_sha256(records),
+            content_sha256=table_sha256(table),
             files=tuple(file_of(file.name, file.data, file.rows) for file in files),
             previous=self.previous,
         )

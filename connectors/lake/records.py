@@ -6,8 +6,11 @@ event itself would give. Records that are not valid events are stored unchanged,
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache, reduce
+from itertools import compress
 from operator import and_, attrgetter, or_
 from typing import Any, NamedTuple
 
@@ -29,10 +32,9 @@ from quorum.connectors.lake.layout import (
     by_timestamp,
     kind_of_file,
     name_of,
-    position_columns,
-    raw_table,
-    rows_of,
+    raw_records,
     table_of,
+    values_of,
 )
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.store.protocol import Store
@@ -43,10 +45,15 @@ from quorum.schemas.errors import RefusedError, StoreError
 from quorum.schemas.topics import EVENT_TYPES, TOPICS
 from quorum.schemas.wire import headers_of, key_of
 
-__all__ = ["KafkaRecord", "content_sha256", "files_of", "records_of"]
+__all__ = ["KafkaRecord", "content_sha256", "files_of", "records_of", "segments_of"]
 
-_READ_AT_ONCE = 4_096
-"""Number of records decoded together. If one of them is irregular, all of them are decoded one by one."""
+_AT_ONCE = 2_048
+"""Number of records converted together, so that they stay in the CPU cache. If one of them is irregular, all of them
+are decoded one by one."""
+BATCH_ROWS, BATCH_BYTES = 32_768, 2 << 20
+"""Segments are read together until their records or the size of their files reach either limit."""
+READERS = 8
+"""Number of files fetched at once."""
 _OF_TOPIC = {topic.name: topic.events for topic in TOPICS}
 _VERSIONS = {kind: version_of(kind) for kind in EVENT_TYPES}
 _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, RefusedError, TypeError)
@@ -59,15 +66,15 @@ class _Read(NamedTuple):
     canonical: list[bool]
 
 
-def files_of(topic: str, partition: int, first: int, records: Sequence[KafkaRecord]) -> list[DataFile]:
+def files_of(topic: str, partition: int, first: int, records: pa.Table) -> list[DataFile]:
     """Return the files of a segment, sorted by key.
 
-    `records` are the segment's, in the order of their offsets. The files depend only on the arguments. Each hour has
-    one file per kind of event. Records that are not events of the topic are assigned to the hour of their own
+    `records` is the segment's `raw_table`, in the order of the offsets. The files depend only on the arguments. Each
+    hour has one file per kind of event. Records that are not events of the topic are assigned to the hour of their own
     timestamp.
     """
     if topic == journal.TOPIC:
-        found = journal.files(partition, first, records)
+        found = journal.files(partition, first, raw_records(records))
     else:
         found = _event_files(topic, partition, first, records)
     return sorted(found)
@@ -79,51 +86,100 @@ def records_of(store: Store, manifest: Manifest, moved: Mapping[str, str] | None
     `moved` contains, for each merged file, the file with its rows now; by default it is looked up. Raises StoreError if
     a file is missing or damaged.
     """
-    tables = _tables(
-        store, manifest, compact.moved(store, manifest.topic, manifest.partition) if moved is None else moved
-    )
-    if manifest.topic == journal.TOPIC:
+    if moved is None:
+        moved = compact.moved(store, manifest.topic, manifest.partition)
+    return iter(_records(store, [manifest], moved))
+
+
+def segments_of(
+    store: Store, manifests: Iterable[Manifest], moved: Mapping[str, str]
+) -> Iterator[list[tuple[Manifest, list[KafkaRecord]]]]:
+    """Yield a partition's consecutive segments with their records, several small ones at a time. See `records_of`.
+
+    A file that merges many segments is then read once for all of them.
+    """
+    for batch in _batches(manifests):
+        records = _records(store, batch, moved)
+        yield [(each, records[before(records, each.first) : before(records, each.next)]) for each in batch]
+
+
+def before(records: Sequence[KafkaRecord], offset: int) -> int:
+    """Return the number of records before an offset."""
+    return bisect_left(records, offset, key=attrgetter("offset"))
+
+
+def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
+    batch: list[Manifest] = []
+    rows = size = 0
+    for manifest in manifests:
+        batch.append(manifest)
+        rows, size = rows + manifest.rows, size + sum(file.bytes for file in manifest.files)
+        if rows >= BATCH_ROWS or size >= BATCH_BYTES:
+            yield batch
+            batch, rows, size = [], 0, 0
+    if batch:
+        yield batch
+
+
+def _records(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> list[KafkaRecord]:
+    """Return the records of consecutive segments in the order of their offsets."""
+    names = list(dict.fromkeys(moved.get(file.name, file.name) for each in manifests for file in each.files))
+    by_kind: dict[str, list[pa.Table]] = {}
+    with ThreadPoolExecutor(READERS) as pool:
+        for name, table in zip(names, pool.map(lambda name: _table(store, name), names), strict=True):
+            by_kind.setdefault(kind_of_file(name), []).append(table)
+    try:
+        tables = [
+            (kind, _between(pa.concat_tables(parts), manifests[0].first, manifests[-1].next))
+            for kind, parts in by_kind.items()
+        ]
+    except (pa.ArrowException, KeyError) as error:
+        raise _foreign(store, " or ".join(names), error) from None
+    if manifests[0].topic == journal.TOPIC:
         found = journal.records(tables)
     else:
-        found = [record for kind, table in tables for record in _records_in(kind, table)]
-    return iter(sorted(found, key=attrgetter("offset")))
+        found = [
+            record
+            for kind, table in tables
+            for lo in range(0, table.num_rows, _AT_ONCE)
+            for record in _records_in(kind, table.slice(lo, _AT_ONCE))
+        ]
+    return sorted(found, key=attrgetter("offset"))
 
 
-def _tables(store: Store, manifest: Manifest, moved: Mapping[str, str]) -> list[tuple[str, pa.Table]]:
-    """Return a segment's files by kind. From merged files, only the segment's rows are returned."""
-    names = dict.fromkeys(moved.get(file.name, file.name) for file in manifest.files)
-    found = []
-    for name in names:
-        data = store.get(name)
-        if data is None:
-            raise StoreError(f"{store.where}/{name}: is missing; run `quorum lake verify` to see what else is")
-        try:
-            table = pq.read_table(pa.BufferReader(data))
-            at = table["offset"]
-            in_segment = pc.and_(pc.greater_equal(at, manifest.first), pc.less(at, manifest.next))
-            found.append((kind_of_file(name), table if pc.all(in_segment).as_py() else table.filter(in_segment)))
-        except (pa.ArrowException, OSError, KeyError) as error:
-            reason = " ".join(str(error).split())
-            raise StoreError(f"{store.where}/{name}: is not a lake file: {reason}") from None
-    return found
+def _table(store: Store, name: str) -> pa.Table:
+    data = store.get(name)
+    if data is None:
+        raise StoreError(f"{store.where}/{name}: is missing; run `quorum lake verify` to see what else is")
+    try:
+        return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False).read(use_threads=False)
+    except (pa.ArrowException, OSError) as error:
+        raise _foreign(store, name, error) from None
 
 
-def _records_in(kind: str, table: pa.Table) -> Iterator[KafkaRecord]:
-    """Yield a file's records, in the file's order."""
-    columns = rows_of(table)
+def _foreign(store: Store, name: str, error: Exception) -> StoreError:
+    return StoreError(f"{store.where}/{name}: is not a lake file: {' '.join(str(error).split())}")
+
+
+def _between(table: pa.Table, first: int, next_: int) -> pa.Table:
+    """Return the rows with offsets in [first, next_). A merged file also has those of other segments."""
+    is_within = pc.and_(pc.greater_equal(table["offset"], first), pc.less(table["offset"], next_))
+    return (table if pc.all(is_within).as_py() else table.filter(is_within)).combine_chunks()
+
+
+def _records_in(kind: str, table: pa.Table) -> list[KafkaRecord]:
+    """Return the records in a table, in its order."""
     if kind == REFUSED:
-        for offset, timestamp_ms, timestamp_type, _, key, headers, value in columns:
-            yield KafkaRecord(offset, timestamp_ms, timestamp_type, key, headers or b"", value)
-        return
+        return raw_records(table)
     form = form_of(kind)
     if form is None:
-        events, values = decode_events(table), table["event"].to_pylist()
+        events, values = decode_events(table), values_of(table["event"])
     else:
         events = form.to_events(table)
-        values = [encode(event) for event in events]
-    for event, canonical, row in zip(events, values, columns, strict=True):
-        offset, timestamp_ms, timestamp_type, nulls, key, headers, value = row
-        yield KafkaRecord(
+        values = list(map(encode, events))
+    rows = zip(events, values, *(values_of(table[name]) for name in RECORD_COLUMNS.names[1:]), strict=True)
+    return [
+        KafkaRecord(
             offset,
             timestamp_ms,
             timestamp_type,
@@ -131,31 +187,48 @@ def _records_in(kind: str, table: pa.Table) -> Iterator[KafkaRecord]:
             packed(headers_of(event)) if headers is None else headers,
             canonical if value is None else value,
         )
+        for event, canonical, offset, timestamp_ms, timestamp_type, nulls, key, headers, value in rows
+    ]
 
 
-def _event_files(topic: str, partition: int, first: int, records: Sequence[KafkaRecord]) -> Iterator[DataFile]:
-    read = _read_all(topic, [record.value for record in records])
-    kinds = [REFUSED if event is None else kind_of(type(event), topic) for event in read.events]
-    for kind in dict.fromkeys(kinds):
-        indices = [index for index, each in enumerate(kinds) if each == kind]
-        selected = [records[index] for index in indices]
-        name = name_of(kind, partition, first)
+def _event_files(topic: str, partition: int, first: int, records: pa.Table) -> Iterator[DataFile]:
+    tables: dict[str, list[pa.Table]] = {}
+    for kind, table in _tables_by_kind(topic, records):
+        tables.setdefault(kind, []).append(table)
+    for kind, parts in tables.items():
+        name, table = name_of(kind, partition, first), pa.concat_tables(parts).unify_dictionaries().combine_chunks()
         if kind == REFUSED:
-            yield from by_timestamp(f"raw/{topic}", name, raw_table(partition, selected))
+            yield from by_timestamp(f"raw/{topic}", name, table)
             continue
-        events = [read.events[index] for index in indices]
-        table = _events(kind, partition, selected, events, [read.canonical[index] for index in indices])
+        second = "number" if "number" in table.column_names else "id"
+        table = table.sort_by([(column, "ascending") for column in ("observed_at", second, "offset")])
         yield from by_hour(f"raw/{topic}", name, table, table["observed_at"].to_numpy())
 
 
-def _read_all(topic: str, values: Sequence[bytes | None]) -> _Read:
-    found = _Read([], [])
-    for lo in range(0, len(values), _READ_AT_ONCE):
-        batch = values[lo : lo + _READ_AT_ONCE]
-        read = _read_canonical(topic, batch) or _read_each(topic, batch)
-        found.events.extend(read.events)
-        found.canonical.extend(read.canonical)
-    return found
+def _tables_by_kind(topic: str, records: pa.Table) -> Iterator[tuple[str, pa.Table]]:
+    """Yield tables that together have a row for each record."""
+    if topic == "ticks":
+        from quorum.connectors.lake.ticks import regular_ticks  # noqa: PLC0415 - numba is slow to import, and readers do not need it
+
+        regular, records = regular_ticks(records)
+        yield from regular.items()
+    for lo in range(0, len(records), _AT_ONCE):
+        yield from _decoded(topic, records.slice(lo, _AT_ONCE))
+
+
+def _decoded(topic: str, records: pa.Table) -> Iterator[tuple[str, pa.Table]]:
+    """Decode records, and yield a table for each kind among them."""
+    values = values_of(records["value"])
+    read = _read_canonical(topic, values) or _read_each(topic, values)
+    kinds = [REFUSED if event is None else kind_of(type(event), topic) for event in read.events]
+    for kind in dict.fromkeys(kinds):
+        is_of_kind = [each == kind for each in kinds]
+        selected = records.filter(pa.array(is_of_kind, pa.bool_()))
+        if kind == REFUSED:
+            yield kind, selected
+        else:
+            events, canonical = list(compress(read.events, is_of_kind)), list(compress(read.canonical, is_of_kind))
+            yield kind, _events(kind, selected, events, canonical)
 
 
 def _read_canonical(topic: str, values: Sequence[bytes | None]) -> _Read | None:
@@ -203,35 +276,22 @@ def _decoder(topic: str) -> msgspec.json.Decoder[Event]:
     return msgspec.json.Decoder(union)
 
 
-def _events(
-    kind: str, partition: int, records: Sequence[KafkaRecord], events: Sequence[Any], canonical: Sequence[bool]
-) -> pa.Table:
-    """Return a table of events of one kind, sorted by time, then number or id."""
+def _events(kind: str, records: pa.Table, events: Sequence[Any], canonical: Sequence[bool]) -> pa.Table:
+    """Return a table of events of one kind. Key, headers and value are null if they can be derived from the event."""
     form = form_of(kind)
+    keys, headers, values = (values_of(records[name]) for name in ("record_key", "headers", "value"))
     if form is None:
-        columns: Mapping[str, Sequence[Any]] = {**envelope(events), "event": [record.value for record in records]}
+        columns: Mapping[str, Sequence[Any]] = {**envelope(events), "event": values}
         schema, exact = EVENTS, [True] * len(events)
     else:
         columns, restorable = form.to_columns(events)
-        schema = form.schema
-        exact = list(map(and_, canonical, restorable))
-    table = table_of(
-        {**columns, **_record_columns(partition, records, events, exact)}, pa.schema([*schema, *RECORD_COLUMNS])
-    )
-    second = "number" if "number" in schema.names else "id"
-    return table.sort_by([(name, "ascending") for name in ("observed_at", second, "offset")])
-
-
-def _record_columns(
-    partition: int, records: Sequence[KafkaRecord], events: Sequence[Event], exact: Sequence[bool]
-) -> dict[str, Sequence[Any]]:
-    """Return the `RECORD_COLUMNS`. Key, headers and value are null if they can be derived from the event."""
-    keys, headers, values = [], [], []
-    for record, event, is_exact in zip(records, events, exact, strict=True):
-        key, record_headers = record.key, record.headers
-        keys.append(None if is_exact and key == key_of(event) else key)
-        headers.append(
-            None if is_exact and record_headers and record_headers == packed(headers_of(event)) else record_headers
-        )
-        values.append(None if is_exact else record.value)
-    return position_columns(partition, records) | {"record_key": keys, "headers": headers, "value": values}
+        schema, exact = form.schema, list(map(and_, canonical, restorable))
+    for row, event in compress(enumerate(events), exact):
+        if keys[row] == key_of(event):
+            keys[row] = None
+        if headers[row] and headers[row] == packed(headers_of(event)):
+            headers[row] = None
+    underived = [None if is_exact else value for value, is_exact in zip(values, exact, strict=True)]
+    stored = {name: records[name].combine_chunks() for name in RECORD_COLUMNS.names[:-3]}
+    stored |= {"record_key": keys, "headers": headers, "value": underived}
+    return table_of({**columns, **stored}, pa.schema([*schema, *RECORD_COLUMNS]))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from itertools import groupby
 from logging import getLogger
@@ -38,8 +38,8 @@ segments are cut early."""
 THREADS = 4
 """Number of concurrent segments: while one waits for the store, another is encoded."""
 MAX_MESSAGES = 250
-"""Messages consumed at once. The garbage collector runs after 700 new tracked objects and then scans the lists of
-buffered records. Messages are tracked and buffered records are not, so small batches keep it from running."""
+"""Messages consumed at once. The garbage collector runs after 700 new tracked objects. Messages are tracked and
+records are not, so small batches keep it from running."""
 POLL_S = 0.1
 REPORT_S = 1.0
 GROUP = "archiver"
@@ -86,8 +86,8 @@ class Archiver:
             while not stopping.is_set():
                 messages = self._consumer.consume(MAX_MESSAGES, POLL_S)
                 now = time.monotonic()
-                for place, batch in groupby(messages, _place_of):
-                    self._add(place, list(batch), now)
+                for place, batch in _by_place(messages):
+                    self._add(place, batch, now)
                 self._process_jobs()
                 while self._held_bytes > MAX_HELD_BYTES and self._jobs() and not stopping.is_set():
                     wait(self._jobs(), POLL_S, FIRST_COMPLETED)
@@ -182,7 +182,7 @@ class Archiver:
             for archiver in sorted(free, key=lambda archiver: -archiver.held_bytes)[
                 : max(0, THREADS - len(self._jobs()))
             ]:
-                if archiver.records:
+                if archiver.rows:
                     self._submit(archiver, now)
         if now - self._reported_at >= REPORT_S:
             self._reported_at = now
@@ -216,8 +216,7 @@ class Archiver:
         assert archiver.position is not None  # noqa: S101 - it was archived from there
         archiver.position = Position(archiver.position.chain, manifest.next)
         archiver.planned = 0
-        self._held_bytes -= archiver.drop(archiver.before(manifest.next))
-        archiver.oldest_ms = archiver.records[0].timestamp_ms if archiver.records else None
+        self._held_bytes -= archiver.drop(manifest.next)
         if archiver.has_failed:
             archiver.has_failed = False
             self._health.gone(archiver.name)
@@ -244,8 +243,13 @@ class Archiver:
         self._meter.oldest(ages)
 
 
-def _place_of(message: Message) -> Place:
-    return cast("str", message.topic()), cast("int", message.partition())
+def _by_place(messages: Sequence[Message]) -> Iterator[tuple[Place, Sequence[Message]]]:
+    """Yield the runs of messages that come from one partition."""
+    lo = 0
+    for place, run in groupby(zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)):
+        hi = lo + len(list(run))
+        yield cast("Place", place), messages[lo:hi]
+        lo = hi
 
 
 def _in_order(records: Sequence[KafkaRecord], expected: int) -> list[KafkaRecord]:

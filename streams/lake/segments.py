@@ -5,13 +5,16 @@ Archiving continues at the end of the lake's own chain. A segment planned by a p
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
-from itertools import accumulate
-from operator import attrgetter
 from typing import NamedTuple
 
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.connectors.lake.layout import raw_table
 from quorum.connectors.lake.manifests import Chain, Manifest
 from quorum.connectors.lake.records import KafkaRecord
 from quorum.connectors.store.protocol import Store
@@ -20,8 +23,10 @@ from quorum.schemas.errors import StoreError
 SEGMENT_ROWS = 131_072
 SEGMENT_BYTES = 32 << 20
 """Size of the values in a segment."""
-RECORD_BYTES = 450
+RECORD_BYTES = 150
 """Estimated memory of a tick's record, not counting its value."""
+LOOSE_ROWS = 2_048
+"""Number of new records that are moved to columns together, while they are still in the CPU cache."""
 
 
 class Position(NamedTuple):
@@ -43,8 +48,13 @@ class PartitionArchiver:
         self.topic, self.partition = topic, partition
         self.position: Position | None = None
         """None while it is looked up."""
-        self.records: list[KafkaRecord] = []
-        """Buffered records from the position on, in offset order."""
+        self._tables: list[pa.Table] = []
+        """Buffered records from the position on, in offset order. The newest are in `_loose`."""
+        self._loose: list[KafkaRecord] = []
+        self.rows = 0
+        """Number of buffered records."""
+        self.reached = 0
+        """Offset after the last record that was buffered; 0 before the first."""
         self.held_bytes = 0
         self.since = 0.0
         """Monotonic time at which the oldest buffered record arrived, or a little earlier."""
@@ -63,35 +73,32 @@ class PartitionArchiver:
         """Name in logs and on the health page."""
         return f"archiver-{self.topic}-{self.partition}"
 
-    @property
-    def reached(self) -> int:
-        """Offset after the last buffered record; 0 if there is none."""
-        return self.records[-1].offset + 1 if self.records else 0
-
     def add(self, records: Sequence[KafkaRecord], now: float) -> int:
         """Buffer the next records, and return their size in memory."""
         if not records:
             return 0
-        if not self.records:
+        if not self.rows:
             self.since = now
             if self.oldest_ms is None:
                 self.oldest_ms = records[0].timestamp_ms
-        self.records += records
-        size = _size(records)
+        self._loose += records
+        if len(self._loose) >= LOOSE_ROWS:
+            self._move_loose()
+        size = RECORD_BYTES * len(records) + sum([len(record.value or b"") for record in records])
+        self.rows, self.reached = self.rows + len(records), records[-1].offset + 1
         self.held_bytes += size
         return size
 
-    def drop(self, count: int) -> int:
-        """Drop the first `count` records, and return their size in memory."""
-        dropped = self.records[:count]
-        del self.records[:count]
-        freed = _size(dropped)
+    def drop(self, end: int) -> int:
+        """Drop the records before the offset `end`, and return their size in memory."""
+        table = self._table()
+        dropped = _before(table, end)
+        left = table.slice(len(dropped))
+        self._tables, self.rows = [left] if len(left) else [], len(left)
+        self.oldest_ms = left["timestamp_ms"][0].as_py() if len(left) else None
+        freed = RECORD_BYTES * len(dropped) + int(_sizes(dropped).sum())
         self.held_bytes -= freed
         return freed
-
-    def before(self, offset: int) -> int:
-        """Return the number of buffered records before an offset."""
-        return _before(self.records, offset)
 
     def is_due(self, now: float, every_s: float) -> bool:
         """Return whether the next segment should be made now."""
@@ -99,19 +106,27 @@ class PartitionArchiver:
             return False
         if self.planned:
             return max(self.reached, self.end) >= self.planned
-        if not self.records:
+        if not self.rows:
             return False
-        values_bytes = self.held_bytes - RECORD_BYTES * len(self.records)
-        return len(self.records) >= SEGMENT_ROWS or values_bytes >= SEGMENT_BYTES or now - self.since >= every_s
+        values_bytes = self.held_bytes - RECORD_BYTES * self.rows
+        return self.rows >= SEGMENT_ROWS or values_bytes >= SEGMENT_BYTES or now - self.since >= every_s
 
-    def segment(self) -> tuple[int, list[KafkaRecord]]:
-        """Return the next segment: the offset after it, and its records."""
+    def segment(self) -> tuple[int, pa.Table]:
+        """Return the next segment: the offset after it, and the `raw_table` of its records."""
         if self.planned:
-            return self.planned, self.records[: self.before(self.planned)]
-        candidates = self.records[:SEGMENT_ROWS]
-        sizes = list(accumulate(len(record.value or b"") for record in candidates))
-        records = candidates[: bisect_left(sizes, SEGMENT_BYTES) + 1]
-        return records[-1].offset + 1, records
+            return self.planned, _before(self._table(), self.planned)
+        candidates = self._table().slice(0, SEGMENT_ROWS)
+        records = candidates.slice(0, int(np.searchsorted(_sizes(candidates).cumsum(), SEGMENT_BYTES)) + 1)
+        return records["offset"][-1].as_py() + 1, records
+
+    def _move_loose(self) -> None:
+        self._tables.append(raw_table(self.partition, self._loose))
+        self._loose = []
+
+    def _table(self) -> pa.Table:
+        if self._loose or not self._tables:
+            self._move_loose()
+        return pa.concat_tables(self._tables)
 
 
 def locate(store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, int], tuple[int, int]]) -> Position:
@@ -139,7 +154,7 @@ def locate(store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, 
     return Position(chain, first)
 
 
-def archive(position: Position, end: int, records: Sequence[KafkaRecord]) -> Manifest | int:
+def archive(position: Position, end: int, records: pa.Table) -> Manifest | int:
     """Write the segment that ends before `end`, or a shorter one that a previous archiver planned.
 
     Return the manifest. If the planned segment ends after `end`, return its end instead: more records are needed.
@@ -148,13 +163,14 @@ def archive(position: Position, end: int, records: Sequence[KafkaRecord]) -> Man
     planned = position.chain.plan(position.first, end)
     if planned > end:
         return planned
-    return position.chain.commit(position.first, planned, records[: _before(records, planned)])
+    return position.chain.commit(position.first, planned, _before(records, planned))
 
 
-def _before(records: Sequence[KafkaRecord], offset: int) -> int:
-    """Return the number of records before an offset."""
-    return bisect_left(records, offset, key=attrgetter("offset"))
+def _before(records: pa.Table, offset: int) -> pa.Table:
+    """Return the records before an offset."""
+    return records.slice(0, int(np.searchsorted(records["offset"].to_numpy(), offset)))
 
 
-def _size(records: Sequence[KafkaRecord]) -> int:
-    return RECORD_BYTES * len(records) + sum([len(record.value or b"") for record in records])
+def _sizes(records: pa.Table) -> npt.NDArray[np.int64]:
+    """Return the size of each record's value."""
+    return np.asarray(pc.binary_length(records["value"]).fill_null(0), np.int64)

@@ -5,21 +5,35 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+import pyarrow as pa
 import pytest
 
 from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.layout import raw_records, raw_table
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.records import records_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
-from quorum.streams.lake.segments import SEGMENT_BYTES, SEGMENT_ROWS, PartitionArchiver, Position, archive, locate
+from quorum.streams.lake.segments import (
+    LOOSE_ROWS,
+    SEGMENT_BYTES,
+    SEGMENT_ROWS,
+    PartitionArchiver,
+    Position,
+    archive,
+    locate,
+)
 
 PLACE = ("ticks", 3)
 
 
 def records(offsets: Sequence[int], size: int = 1) -> list[KafkaRecord]:
     return [KafkaRecord(offset, 1_000 + offset, 1, b"k", b"", b"x" * size) for offset in offsets]
+
+
+def table(offsets: Sequence[int]) -> pa.Table:
+    return raw_table(PLACE[1], records(offsets))
 
 
 def archiver(held: Sequence[KafkaRecord], now: float = 0.0) -> PartitionArchiver:
@@ -44,16 +58,26 @@ def test_a_segment_respects_its_row_and_byte_limits() -> None:
     end, found = many.segment()
     assert (len(found), end) == (SEGMENT_ROWS, 2 * SEGMENT_ROWS - 1)
     heavy = archiver(records(range(10), SEGMENT_BYTES // 3))
-    assert [record.offset for record in heavy.segment()[1]] == [0, 1, 2, 3], "the one that fills it is its last"
+    assert heavy.segment()[1]["offset"].to_pylist() == [0, 1, 2, 3], "the one that fills it is its last"
+
+
+def test_keeps_the_order_of_records_that_arrive_in_many_batches() -> None:
+    held = archiver([])
+    for first in range(0, 3 * LOOSE_ROWS, 300):
+        held.add(records(range(first, first + 300)), 0.0)
+    assert held.segment() == (held.reached, table(range(held.rows)))
 
 
 def test_tracks_held_bytes_when_records_are_dropped() -> None:
     held = archiver(records(range(10), 100))
-    assert held.oldest_ms == 1_000
+    assert (held.rows, held.oldest_ms) == (10, 1_000)
     before = held.held_bytes
-    assert held.drop(held.before(4)) == before * 4 // 10
+    assert held.drop(4) == before * 4 // 10
     assert held.held_bytes == before * 6 // 10
-    assert [record.offset for record in held.records] == [4, 5, 6, 7, 8, 9]
+    assert raw_records(held.segment()[1]) == records(range(4, 10), 100)
+    assert (held.rows, held.oldest_ms) == (6, 1_004)
+    held.drop(10)
+    assert (held.rows, held.held_bytes, held.oldest_ms) == (0, 0, None)
 
 
 def test_a_planned_segment_waits_for_its_end_and_stops_there() -> None:
@@ -63,7 +87,7 @@ def test_a_planned_segment_waits_for_its_end_and_stops_there() -> None:
     held.add(records(range(10, 30)), 0.0)
     assert held.is_due(0.0, 60.0)
     end, found = held.segment()
-    assert (end, found[-1].offset) == (20, 19)
+    assert (end, raw_records(found)[-1].offset) == (20, 19)
 
 
 def test_completes_a_plan_whose_last_records_were_compacted() -> None:
@@ -71,7 +95,7 @@ def test_completes_a_plan_whose_last_records_were_compacted() -> None:
     held.planned = 20
     held.end = 25
     assert held.is_due(0.0, 60.0)
-    assert held.segment() == (20, records(range(10)))
+    assert held.segment() == (20, table(range(10)))
 
 
 @pytest.mark.parametrize(("planned", "made"), [(5, 5), (10, 10), (14, 0)])
@@ -80,10 +104,10 @@ def test_writes_the_segment_that_a_predecessor_planned(tmp_path: Path, planned: 
     assert Chain(store, *PLACE).plan(0, planned) == planned
     chain = Chain(store, *PLACE)
     assert chain.next() is None
-    done = archive(Position(chain, 0), 10, records(range(10)))
+    done = archive(Position(chain, 0), 10, table(range(10)))
     if not made:
         assert done == planned, "more records are needed"
-        done = archive(Position(chain, 0), planned, records(range(planned)))
+        done = archive(Position(chain, 0), planned, table(range(planned)))
     assert isinstance(done, Manifest)
     assert (done.first, done.next, done.rows) == (0, planned, planned)
     assert list(records_of(store, done)) == records(range(planned))
@@ -93,16 +117,16 @@ def test_writes_the_segment_that_a_predecessor_planned(tmp_path: Path, planned: 
 def test_a_replaced_archiver_cannot_change_the_lake(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
     late = Position(Chain(store, *PLACE), 0)
-    archive(Position(Chain(store, *PLACE), 0), 5, records(range(5)))
+    archive(Position(Chain(store, *PLACE), 0), 5, table(range(5)))
     before = {each.key: store.get(each.key) for each in store.list("")}
     with pytest.raises(StoreError, match="another archiver"):
-        archive(late, 10, records(range(10)))
+        archive(late, 10, table(range(10)))
     assert {each.key: store.get(each.key) for each in store.list("")} == before
 
 
 def test_completes_a_commit_interrupted_after_its_manifest(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
-    done = archive(Position(Chain(store, *PLACE), 0), 5, records(range(5)))
+    done = archive(Position(Chain(store, *PLACE), 0), 5, table(range(5)))
     assert isinstance(done, Manifest)
     folder = "manifests/ticks/0003/"
     complete = {each.key: store.get(each.key) for each in store.list(folder)}
@@ -117,7 +141,7 @@ def test_completes_a_commit_interrupted_after_its_manifest(tmp_path: Path) -> No
 def test_resumes_at_the_end_of_the_archive_or_reports_why_not(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
     assert locate(store, *PLACE, {PLACE: (7, 9)}).first == 7, "a new lake begins at the first record that is kept"
-    archive(Position(Chain(store, *PLACE), 7), 20, records(range(7, 20)))
+    archive(Position(Chain(store, *PLACE), 7), 20, table(range(7, 20)))
     assert locate(store, *PLACE, {PLACE: (0, 40)}).first == 20
     assert locate(store, *PLACE, {PLACE: (20, 20)}).first == 20
     with pytest.raises(StoreError, match="deleted offsets 20 to 24"):

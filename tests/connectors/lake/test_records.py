@@ -13,9 +13,13 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum.connectors.lake import records as lake_records
+from quorum.connectors.lake.chains import read_partition
+from quorum.connectors.lake.compact import compact
 from quorum.connectors.lake.kept import packed
+from quorum.connectors.lake.layout import raw_table
 from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import KafkaRecord, content_sha256, files_of, records_of
+from quorum.connectors.lake.records import KafkaRecord, content_sha256, files_of, records_of, segments_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.archive.files import tables
 from quorum.replay.archive.locate import find_files
@@ -24,7 +28,7 @@ from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
-from tests.connectors.lake.lakes import kafka_record, packed_headers, tick
+from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
 from tests.connectors.lake.odd import START_NS, records
 
 TOPICS = ("ticks", "bars", "funding", "tweets", "news", "control", "journal")
@@ -45,7 +49,7 @@ def test_records_survive_a_round_trip_through_the_lake(topic: str, tmp_path: Pat
         assert list(records_of(store, manifest)) == given_records
         assert manifest.content_sha256 == content_sha256(given_records)
         assert manifest.rows == len(given_records)
-        again = files_of(topic, 2, 100, given_records)
+        again = files_of(topic, 2, 100, raw_table(2, given_records))
         assert [(file.name, store.get(file.name)) for file in again] == [(file.name, file.data) for file in again]
 
     come_back()
@@ -69,6 +73,21 @@ def test_a_replay_reads_every_valid_event_and_nothing_else(topic: str, tmp_path:
             assert not times or file.lo <= times[0] <= times[-1] < file.hi
 
     are_read()
+
+
+@pytest.mark.parametrize("topic", ["ticks", "control", "journal"])
+@pytest.mark.parametrize("compacted_before_ns", [0, 2**62])
+def test_segments_that_are_read_together_keep_their_own_records(
+    topic: str, compacted_before_ns: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lake_records, "BATCH_ROWS", 20)
+    store, written = store_in(tmp_path), segments(topic, 7)
+    fill(store, topic, 0, written)
+    manifests = [link.manifest for link in read_partition(store, topic, 0).links]
+    compact(store, topic, 0, manifests, compacted_before_ns)
+    batches = list(segments_of(store, manifests, read_partition(store, topic, 0).moved))
+    assert [len(batch) for batch in batches] == [3, 3, 1]
+    assert [(each.first, each.next, found) for batch in batches for each, found in batch] == written
 
 
 def event_of(topic: str, record: KafkaRecord) -> object:

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from quorum.connectors.lake.kept import packed
+from quorum.connectors.lake.layout import raw_table
 from quorum.connectors.lake.records import KafkaRecord, files_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
@@ -43,5 +44,5 @@ def write_lake(
 
 def put(store: FolderStore, topic: str, records: list[KafkaRecord]) -> None:
     """Write the files of a segment."""
-    for file in files_of(topic, 0, records[0].offset, records):
+    for file in files_of(topic, 0, records[0].offset, raw_table(0, records)):
         store.put(file.name, file.data)

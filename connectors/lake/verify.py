@@ -38,6 +38,7 @@ class Report:
     bytes: int
     heads: dict[str, str]
     """SHA-256 of the newest manifest by `TOPIC/PARTITION`."""
+    chains: list[Partition]
 
 
 def verify(
@@ -75,6 +76,7 @@ def verify(
         files=len(present),
         bytes=sum(file.bytes for file in present),
         heads={chain.name: chain.links[-1].sha256 for chain in chains if chain.links},
+        chains=chains,
     )
 
 

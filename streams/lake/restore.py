@@ -1,25 +1,22 @@
 """Restores topics from a lake: each record at its original offset, with its key, headers, value and timestamp.
 
-Offsets stored in journals and snapshots therefore stay valid. Offsets without a record are recreated the way they
-arose: a single one by the marker of a committed transaction, several by an aborted transaction. Nothing is written
-unless the lake's chain is complete, and nothing is written after records that are not the lake's.
+Offsets stored in journals and snapshots therefore stay valid. Nothing is written unless the lake's chain is complete,
+and nothing is written after records that are not the lake's.
 """
 
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from typing import NamedTuple, cast
 
-from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka import KafkaError as ClientError
+from confluent_kafka import Message
 from msgspec.structs import replace
 
-from quorum.connectors.lake.chains import Partition, partitions_of, read_partition, segment_of
-from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed, unpacked
-from quorum.connectors.lake.links import Manifest
-from quorum.connectors.lake.records import records_of
+from quorum.connectors.lake.chains import Partition, segment_of
+from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed
+from quorum.connectors.lake.records import before, segments_of
 from quorum.connectors.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, StoreError
@@ -28,17 +25,10 @@ from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, SNAPSHOTS, Headers
+from quorum.streams.kafka.wire import Headers
+from quorum.streams.lake.writer import Writer
 
 THREADS = 4
-TIMEOUT_S = 60.0
-MAX_GAP_OFFSETS = 50_000
-"""Maximum number of offsets in one aborted transaction. A longer gap takes several."""
-FILLER_KEY = b"hole"
-"""Key of filler records: compacted topics reject records without a key."""
-POLL_S = 0.001
-COMPRESSED = frozenset({JOURNAL, SNAPSHOTS, ACCOUNTS})
-"""Topics that are compressed, as by their usual writers, because only workers read them."""
 _CREATE_TIME = 1
 """Type of a timestamp set by the producer, the only one that can be restored."""
 
@@ -69,8 +59,7 @@ def restore(
     is continued. `progress` receives the offsets done and the total. Raises StoreError if the lake is damaged, and
     KafkaError if a topic contains anything but the lake's first records; in both cases nothing is written.
     """
-    _check_lake(store, topics)
-    chains = [read_partition(store, *place) for place in partitions_of(store, topics)]
+    chains = _verified(store, topics)
     known = {topic.name: topic.partitions for topic in TOPICS}
     for chain in chains:
         if chain.partition >= known.get(chain.topic, 0):
@@ -90,8 +79,10 @@ def restore(
         def report(offset: int) -> None:
             reached[index] = offset
             progress(sum(reached), total)
+            if stopping.is_set():
+                raise KafkaError("the restore was stopped")
 
-        return _write(kafka, store, chains[index], partitions[index].high, existing[index], report, stopping)
+        return _write(kafka, store, chains[index], partitions[index].high, existing[index], report)
 
     with threads(THREADS) as pool:
         existing = list(pool.map(_ExistingRecords.count, partitions))
@@ -102,22 +93,24 @@ def restore(
             raise
 
 
-def _check_lake(store: Store, topics: Sequence[str]) -> None:
-    faults = verify(store, topics=topics).faults
-    if faults:
+def _verified(store: Store, topics: Sequence[str]) -> list[Partition]:
+    report = verify(store, topics=topics)
+    if faults := report.faults:
         more = f", and {len(faults) - 1:,} more" if len(faults) > 1 else ""
         raise StoreError(f"{store.where} is damaged: {faults[0]}{more}; nothing was restored")
+    return report.chains
 
 
-def records_in(store: Store, chain: Partition) -> Iterator[tuple[Manifest, list[KafkaRecord]]]:
-    """Yield a partition's segments with their records. Raises StoreError if they differ from what was archived."""
-    for link in chain.links:
-        found = list(records_of(store, link.manifest, chain.moved))
-        if content_sha256(found) != link.manifest.content_sha256:
-            raise StoreError(
-                f"{store.where}: {segment_of(link.manifest)}: its records differ from those that were archived"
-            )
-        yield link.manifest, found
+def records_in(store: Store, chain: Partition, start: int = 0) -> Iterator[list[KafkaRecord]]:
+    """Yield a partition's records from `start` on, in batches. Raises StoreError if they are not the archived ones."""
+    manifests = [link.manifest for link in chain.links if link.manifest.next > start]
+    for segments in segments_of(store, manifests, chain.moved):
+        for manifest, records in segments:
+            if content_sha256(records) != manifest.content_sha256:
+                raise StoreError(
+                    f"{store.where}: {segment_of(manifest)}: its records differ from those that were archived"
+                )
+        yield [record for _, records in segments for record in records[before(records, start) :]]
 
 
 class _ExistingRecords:
@@ -131,7 +124,7 @@ class _ExistingRecords:
         if not self.high:
             return 0
         found, count = read_back(self._kafka, self._chain.topic, self._chain.partition, self.low, self.high), 0
-        for _, records in records_in(self._store, self._chain):
+        for records in records_in(self._store, self._chain):
             for record in records:
                 if record.offset >= self.high:
                     return count + self._check_end(found)
@@ -174,174 +167,31 @@ def _has_restorable_time(record: KafkaRecord) -> bool:
 
 
 def _write(
-    kafka: Kafka,
-    store: Store,
-    chain: Partition,
-    high: int,
-    existing: int,
-    report: Callable[[int], None],
-    stopping: threading.Event,
+    kafka: Kafka, store: Store, chain: Partition, high: int, existing: int, report: Callable[[int], None]
 ) -> Restored:
-    writer = _Writer(kafka, chain.topic, chain.partition, high)
-    try:
-        for manifest, records in records_in(store, chain):
-            for record in records:
-                if stopping.is_set():
-                    raise KafkaError("the restore was stopped")
-                if record.offset >= high:
-                    writer.write(record)
-            writer.fill_to(manifest.next)
-            report(manifest.next)
-        writer.finish()
-    finally:
-        writer.close()
+    written = retimed = 0
+    with closing(Writer(kafka, chain.topic, chain.partition, high)) as writer:
+        for records, end in _after(store, chain, high):
+            for offset in writer.write(records, end):
+                report(offset)
+            written += len(records)
+            retimed += len(records) - sum(map(_has_restorable_time, records))
     first = chain.links[0].manifest.first if chain.links else 0
     if trimmed := max(first, writer.trimmed):
         trim(kafka, chain.topic, chain.partition, trimmed)
-    return Restored(chain.topic, chain.partition, writer.written, existing, max(writer.at, high), writer.retimed)
+    return Restored(chain.topic, chain.partition, written, existing, writer.at, retimed)
 
 
-class _Writer:
-    """Writes the records of one partition, each at its own offset."""
+def _after(store: Store, chain: Partition, high: int) -> Iterator[tuple[list[KafkaRecord], int]]:
+    """Yield the records from `high` on in batches, each with the offset at which the next one begins.
 
-    def __init__(self, kafka: Kafka, topic: str, partition: int, at: int) -> None:
-        self._kafka, self._topic, self._partition = kafka, topic, partition
-        self._name = kafka.name(topic)
-        self._settings = {"delivery_report_only_error": True, "on_delivery": self._on_delivery}
-        self._settings |= {"compression_type": "lz4"} if topic in COMPRESSED else {"linger_ms": 20}
-        self._plain = Producer(kafka.producer(queue_buffering_max_messages=1_000_000) | self._client_settings())
-        self._transactional_producer: Producer | None = None
-        self._ends = Consumer(kafka.consumer("restore"))
-        self._place = TopicPartition(self._name, partition)
-        self._errors: list[ClientError] = []
-        self._held: KafkaRecord | None = None
-        """The newest record. It is sent once it is known whether a transaction marker follows it."""
-        self.at = at
-        """The next offset, counting the held record."""
-        self.written = self.retimed = self.trimmed = 0
-
-    def write(self, record: KafkaRecord) -> None:
-        """Add the next record."""
-        self.fill_to(record.offset)
-        self._send_held()
-        self._held, self.at = record, record.offset + 1
-
-    def fill_to(self, offset: int) -> None:
-        """Fill the offsets before `offset` that have no record."""
-        missing = offset - self.at
-        if missing <= 0:
-            return
-        if missing == 1:
-            self._mark()
-        else:
-            self._send_held()
-            self._skip(missing)
-        self.at = offset
-
-    def finish(self) -> None:
-        """Send the held record, and check that the partition ends where it should."""
-        self._send_held()
-        self._await_end(self.at)
-
-    def close(self) -> None:
-        """Close the connection."""
-        self._ends.close()
-
-    def _send_held(self) -> None:
-        if self._held is not None:
-            self._send(self._plain, self._held)
-            self._held = None
-
-    def _mark(self) -> None:
-        """Fill one offset with a transaction marker; at the partition's start, with a record that is deleted later."""
-        held, self._held = self._held, None
-        if held is not None:
-            self._flush(self._plain)
-            self._await_end(held.offset)
-            producer = self._open_transactional()
-            producer.begin_transaction()
-            self._send(producer, held)
-            producer.commit_transaction(TIMEOUT_S)
-            self._await_end(held.offset + 2)
-        elif self.at == 0:
-            self._plain.produce(self._name, key=FILLER_KEY, partition=self._partition)
-            self._flush(self._plain)
-            self.trimmed = 1
-        else:
-            raise KafkaError(
-                f"{self._name}/{self._partition}: an earlier restore was interrupted at offset "
-                f"{self.at:,} and cannot be continued there; delete the topic and restore it again"
-            )
-
-    def _skip(self, missing: int) -> None:
-        """Fill offsets with aborted records and the markers that abort them."""
-        self._flush(self._plain)
-        self._await_end(self.at)
-        producer, at = self._open_transactional(), self.at
-        while missing:
-            count = missing if missing <= MAX_GAP_OFFSETS + 1 else MAX_GAP_OFFSETS  # never leaves a single offset
-            producer.begin_transaction()
-            for _ in range(count - 1):
-                producer.produce(self._name, key=FILLER_KEY, partition=self._partition)
-            self._flush(producer)
-            producer.abort_transaction(TIMEOUT_S)
-            missing, at = missing - count, at + count
-            self._await_end(at)
-
-    def _send(self, producer: Producer, record: KafkaRecord) -> None:
-        has_exact_time = _has_restorable_time(record)
-        while True:
-            try:
-                producer.produce(
-                    self._name,
-                    partition=self._partition,
-                    key=record.key,
-                    value=record.value,
-                    headers=unpacked(record.headers),
-                    timestamp=max(0, record.timestamp_ms),
-                )
-                break
-            except BufferError:
-                producer.poll(0.05)
-        self.written += 1
-        self.retimed += not has_exact_time
-
-    def _open_transactional(self) -> Producer:
-        if self._transactional_producer is None:
-            name = self._kafka.name(f"restore-{self._topic}-{self._partition}")
-            self._transactional_producer = Producer(
-                self._kafka.producer(transactional_id=name) | self._client_settings()
-            )
-            self._transactional_producer.init_transactions(TIMEOUT_S)
-        return self._transactional_producer
-
-    def _client_settings(self) -> dict[str, object]:
-        return {
-            name.replace("_", ".") if name != "on_delivery" else name: value for name, value in self._settings.items()
-        }
-
-    def _on_delivery(self, error: ClientError | None, _message: Message) -> None:
-        if error is not None:
-            self._errors.append(error)
-
-    def _flush(self, producer: Producer) -> None:
-        undelivered = producer.flush(TIMEOUT_S)
-        if self._errors:
-            raise KafkaException(self._errors[0])
-        if undelivered:
-            raise KafkaError(f"{self._name}/{self._partition}: the broker did not accept {undelivered:,} records")
-
-    def _await_end(self, offset: int) -> None:
-        """Wait until the partition ends at `offset`. Raises KafkaError if it ends elsewhere."""
-        self._flush(self._plain)
-        until = time.monotonic() + TIMEOUT_S
-        while True:
-            end = self._ends.get_watermark_offsets(self._place, TIMEOUT_S)[1]
-            if end == offset:
-                return
-            if end > offset or time.monotonic() > until:
-                name = f"{self._name}/{self._partition}"
-                raise KafkaError(
-                    f"{name} ends at {end:,}, not at {offset:,}: another program writes to it; stop that program"
-                )
-            time.sleep(POLL_S)
+    A batch's last record moves to the next batch, because a transaction marker may have to follow it.
+    """
+    held: list[KafkaRecord] = []
+    for records in records_in(store, chain, high):
+        held += records
+        if len(held) > 1:
+            yield held[:-1], held[-1].offset
+            held = held[-1:]
+    if chain.links and (end := chain.links[-1].manifest.next) > high:
+        yield held, end

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from msgspec import structs
 
+from quorum.connectors.lake import records as lake_records
 from quorum.connectors.lake.kept import KafkaRecord, unpacked
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
@@ -22,7 +23,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.restore import record_of, restore
-from tests.connectors.lake.lakes import frame, tick
+from tests.connectors.lake.lakes import fill, frame, segments, tick
 from tests.integration.commits import wait_for_commits
 from tests.patience import PATIENCE_S
 
@@ -148,9 +149,12 @@ def test_resumes_a_partial_restore(
 
 
 def test_an_interrupted_restore_can_be_resumed(
-    archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]], target: Kafka
+    archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]],
+    target: Kafka,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     _, store, records = archived
+    monkeypatch.setattr(lake_records, "BATCH_ROWS", 1)
     calls = 0
 
     def interrupt(_done: int, _total: int) -> None:
@@ -167,6 +171,18 @@ def test_an_interrupted_restore_can_be_resumed(
     assert sum(each.records for each in done) > 0
     for place, found in records.items():
         assert held(target, *place) == found
+
+
+def test_a_single_gap_in_a_public_topic_gets_no_filler(target: Kafka, tmp_path: Path) -> None:
+    store, found = FolderStore(tmp_path), segments("ticks", 3)
+    fill(store, "ticks", 0, found)
+    restore(target, store)
+    offsets = [record.offset for _, _, records in found for record in records]
+    consumer = Consumer(target.consumer("reader") | {"isolation.level": "read_uncommitted"})
+    consumer.assign([TopicPartition(target.name("ticks"), 0, 0)])
+    seen = [message.offset() for message in consumer.consume(len(offsets), PATIENCE_S)]
+    consumer.close()
+    assert seen == offsets
 
 
 def test_refuses_to_restore_over_other_records(

@@ -1,0 +1,115 @@
+"""Restore the lake of a live session: `python -m benchmarks.restore [--records 565000] [--hours 3] [--compact]`.
+
+Such a lake has many small segments, and each record of its journal is followed by a transaction marker. The benchmark
+writes one from the recorded ticks of `../shared/data/ticks`, starts a local broker and restores the lake. Exits with
+status 1 if the restored records differ from the lake's.
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import groupby
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec.structs import replace
+
+from benchmarks.lake import PARTITIONS, TICKS, digests, events
+from deploy.kafka.broker import Broker
+from quorum.connectors.lake.chains import partitions_of, read_partition
+from quorum.connectors.lake.compact import compact
+from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed
+from quorum.connectors.lake.manifests import Chain
+from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.replay.synthetic.walk import START_NS
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.checks import LATEST_NS
+from quorum.schemas.codec import encode
+from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.kafka.admin import create_topics
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, pack
+from quorum.streams.lake.restore import restore
+
+BOOK = "bench"
+Partitions = dict[tuple[str, int], list[KafkaRecord]]
+
+
+def ticks(count: int, seconds: int) -> Iterator[Event]:
+    """Yield the recorded ticks at an even pace."""
+    for n, event in enumerate(events(count)):
+        at = START_NS + n * seconds * NS_PER_S // count
+        yield replace(event, occurred_at=at, observed_at=at)
+
+
+def session(records: int, seconds: int) -> Partitions:
+    """Return the records of a session: ticks, and each second one journal record that contains them."""
+    found: Partitions = defaultdict(list)
+    partitions: dict[str, int] = {}
+    seq = 0
+    for second, group in groupby(ticks(records - seconds, seconds), lambda tick: tick.observed_at // NS_PER_S):
+        lines = []
+        for tick in group:
+            own = found["ticks", partitions.setdefault(tick.key, len(partitions) % PARTITIONS)]
+            at_ms, seq = tick.observed_at // NS_PER_MS, seq + 1
+            own.append(KafkaRecord(len(own), at_ms, 1, key_of(tick), packed(headers_of(tick)), encode(tick)))
+            lines.append(encode(replace(tick, book=BOOK, seq=seq)))
+        journal, headers = found[JOURNAL, 0], packed(frame_headers(Position({BOOK: seq}), len(lines)))
+        journal.append(KafkaRecord(2 * len(journal), (second + 1) * 1_000, 1, None, headers, pack(lines)))
+    return found
+
+
+def write(store: Store, partitions: Partitions, every_s: int) -> int:
+    """Archive the records in segments of `every_s` seconds, and return the number of segments."""
+    segments = 0
+    for place, records in partitions.items():
+        chain, first = Chain(store, *place), 0
+        for _, group in groupby(records, lambda record: record.timestamp_ms // (every_s * 1_000)):
+            segment = list(group)
+            first = chain.commit(first, segment[-1].offset + 1, segment).next
+            segments += 1
+    return segments
+
+
+def compact_all(store: Store) -> None:
+    """Merge the files of every hour."""
+    for place in partitions_of(store):
+        compact(store, *place, [link.manifest for link in read_partition(store, *place).links], LATEST_NS)
+
+
+def main() -> None:
+    """Run the benchmark."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--records", type=int, default=565_000)
+    parser.add_argument("--hours", type=float, default=3.0, help="length of the session")
+    parser.add_argument("--every", type=int, default=10, help="seconds in a segment")
+    parser.add_argument("--compact", action="store_true", help="compact the lake first")
+    arguments = parser.parse_args()
+    if not TICKS.is_dir():
+        raise SystemExit(f"{TICKS} not found: this benchmark needs the recorded ticks")
+    with TemporaryDirectory(prefix="quorum-restore-") as folder:
+        store = FolderStore(Path(folder) / "lake")
+        partitions = session(arguments.records, round(arguments.hours * 3_600))
+        segments = write(store, partitions, arguments.every)
+        if arguments.compact:
+            compact_all(store)
+        with Broker(Path(folder) / "kafka", short_lived=False) as broker:
+            kafka = Kafka(bootstrap=broker.bootstrap, namespace="restored.")
+            create_topics(kafka)
+            began, cpu = time.monotonic(), time.process_time()
+            records = sum(partition.records for partition in restore(kafka, store))
+            wall_s, cpu_s = time.monotonic() - began, time.process_time() - cpu
+            is_equal = digests(kafka) == {place: content_sha256(found) for place, found in partitions.items()}
+    print(f"{records:,} records in {segments:,} segments, with {len(partitions[JOURNAL, 0]):,} transactions")
+    print(
+        f"restored in {wall_s:.1f} s, {cpu_s:.1f} s of processor time; equal to the lake: {'yes' if is_equal else 'NO'}"
+    )
+    if not is_equal:
+        raise SystemExit(1)
+
+
+if __name__ == "__main__":
+    main()

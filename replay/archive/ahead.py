@@ -10,9 +10,10 @@ from quorum.connectors.store.cache import in_background
 from quorum.replay.archive.files import SourceFile
 from quorum.replay.archive.rowgroups import RowFilter
 
-AHEAD_FILES = 16
+AHEAD_FILES = 48
 AHEAD_BYTES = 32 << 20
-"""Prefetching pauses after the file that reaches either limit."""
+"""Prefetching pauses after the file that reaches either limit. There are more files than threads, so that the threads
+keep fetching while the reader is busy."""
 
 
 def prefetch(files: Sequence[SourceFile], row_filter: RowFilter) -> Generator[SourceFile, None, None]:

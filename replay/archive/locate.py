@@ -6,9 +6,8 @@ import re
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
-from typing import TypeAlias
 
 import pyarrow as pa
 import pyarrow.json as pa_json
@@ -26,31 +25,60 @@ LAKE = "raw"
 """Folder of a lake that has the layout of an archive."""
 LISTERS = 8
 _FORMATS = {".parquet": "parquet", ".csv": "csv", ".csv.gz": "csv", ".jsonl": "jsonl", ".jsonl.gz": "jsonl"}
-_Opened: TypeAlias = tuple[Store, Path | Mirror]
 
 
-def find_files(root: Place, start_ns: int, end_ns: int) -> list[SourceFile]:
+class Root:
+    """An archive's folder or bucket. Searches that share a root share its connection and its first listing."""
+
+    def __init__(self, place: Place) -> None:
+        """Reads nothing yet."""
+        self.place = place
+
+    @cached_property
+    def opened(self) -> tuple[Store, Path | Mirror]:
+        """The store, and the path or mirror through which its files are read."""
+        if str(self.place).startswith(S3_PREFIX):
+            from quorum.connectors.store.s3 import S3Store  # noqa: PLC0415 - boto3 is slow to import, and folders do not need it
+
+            bucket = S3Store(str(self.place))
+            return bucket, Mirror(bucket)
+        if not Path(self.place).is_dir():
+            raise ArchiveError(f"{self.place}: no such archive; check the path, or create one with `quorum import`")
+        return FolderStore(Path(self.place)), Path(self.place)
+
+    @cached_property
+    def folders(self) -> list[str]:
+        """Names of the folders at the top."""
+        return self.opened[0].level("")[0]
+
+    @cached_property
+    def single_file(self) -> list[SourceFile]:
+        """The file or object that is the whole archive; empty for a folder or a prefix."""
+        return _single_file(self.place)
+
+
+def find_files(root: Place | Root, start_ns: int, end_ns: int) -> list[SourceFile]:
     """List the files of an archive that may contain rows from `start_ns` to before `end_ns`, by time, then name.
 
     In a bucket, only the folders that may contain such rows are listed. Raises ArchiveError if `root` is not an
     archive, and StoreError if the bucket cannot be read.
     """
-    found = _single_file(root) or _of_store(*_opened(root), (start_ns, end_ns))
+    root = root_of(root)
+    found = root.single_file or _of_store(root, (start_ns, end_ns))
     found = [file if (file.lo, file.hi) != ALWAYS else _measured(file) for file in found]
     found = [file for file in found if file.lo < end_ns and file.hi > start_ns]
     return sorted(found, key=lambda file: (file.lo, file.name))
 
 
-def lake_files(root: Place, folder: str, start_ns: int, end_ns: int) -> list[SourceFile]:
+def lake_files(root: Place | Root, folder: str, start_ns: int, end_ns: int) -> list[SourceFile]:
     """List the event files in a folder of a lake, `raw/dead-letters` or `journal/BOOK`, by time, then name.
 
     The list is empty if `root` is not a lake or has no such folder.
     """
-    if _single_file(root):
+    root = root_of(root)
+    if root.single_file or LAKE not in root.folders:
         return []
-    store, files = _opened(root)
-    if LAKE not in store.level("")[0]:
-        return []
+    store, files = root.opened
     found = [
         _source(store, files, listed, listed.key, EVENTS_KIND, bounds)
         for listed, bounds in walk(store, f"{folder}/", ALWAYS, (start_ns, end_ns))
@@ -58,21 +86,14 @@ def lake_files(root: Place, folder: str, start_ns: int, end_ns: int) -> list[Sou
     return sorted(found, key=lambda file: (file.lo, file.name))
 
 
-def journal_files(root: Place, book: str, start_ns: int, end_ns: int) -> list[SourceFile]:
+def journal_files(root: Place | Root, book: str, start_ns: int, end_ns: int) -> list[SourceFile]:
     """List the files of a book's journal in a lake, in journal order. The list is empty if there is no journal."""
     return lake_files(root, f"journal/{book}", start_ns, end_ns)
 
 
-def _opened(root: Place) -> _Opened:
-    """Return the store of a folder or a bucket, and the path or mirror through which its files are read."""
-    if str(root).startswith(S3_PREFIX):
-        from quorum.connectors.store.s3 import S3Store  # noqa: PLC0415 - boto3 is slow to import, and folders do not need it
-
-        bucket = S3Store(str(root))
-        return bucket, Mirror(bucket)
-    if not Path(root).is_dir():
-        raise ArchiveError(f"{root}: no such archive; check the path, or create one with `quorum import`")
-    return FolderStore(Path(root)), Path(root)
+def root_of(root: Place | Root) -> Root:
+    """Return a root unchanged, or a new one for a place."""
+    return root if isinstance(root, Root) else Root(root)
 
 
 def _single_file(root: Place) -> list[SourceFile]:
@@ -84,16 +105,16 @@ def _single_file(root: Place) -> list[SourceFile]:
     if not where.endswith(tuple(_FORMATS)):
         return []
     folder, _, name = where.rpartition("/")
-    store, mirror = _opened(folder)
+    store, mirror = Root(folder).opened
     for listed in store.list(name):
         if listed.key == name:
             return [_single(_source(store, mirror, listed, name, "", ALWAYS))]
     raise ArchiveError(f"{where}: no such object; use the address of a file or the prefix of an archive")
 
 
-def _of_store(store: Store, files: Path | Mirror, period: Times) -> list[SourceFile]:
+def _of_store(root: Root, period: Times) -> list[SourceFile]:
     """List the files of all topics in an archive. Topics of a bucket are listed in parallel."""
-    names, _ = store.level("")
+    (store, files), names = root.opened, root.folders
     base = f"{LAKE}/" if LAKE in names else ""
     topics = sorted(set(TOPIC_FOLDERS.values()))
     held = set(store.level(base)[0]) if base else set(names)

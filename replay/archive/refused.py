@@ -17,7 +17,7 @@ from quorum.connectors.archive.folders import MARKET_KINDS, TOPIC_FOLDERS
 from quorum.replay.archive.ahead import prefetch
 from quorum.replay.archive.files import EVERYTHING, Place, SourceFile, tables
 from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.locate import LAKE, lake_files
+from quorum.replay.archive.locate import LAKE, Root, lake_files
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, RefusedError
@@ -48,7 +48,7 @@ class Refused(NamedTuple):
     """Time at which the record was refused, if it cannot be read."""
 
 
-def read_refused(root: Place, start_ns: int, end_ns: int) -> list[Refused]:
+def read_refused(root: Place | Root, start_ns: int, end_ns: int) -> list[Refused]:
     """Return the refused records observed from `start_ns` to before `end_ns`, or none if `root` is not a lake.
 
     Raises ArchiveError if a dead letter cannot be read.

@@ -20,7 +20,7 @@ from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.replay.archive.ahead import prefetch
 from quorum.replay.archive.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
 from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.locate import file_sequences, find_files, journal_files
+from quorum.replay.archive.locate import Root, file_sequences, find_files, journal_files, root_of
 from quorum.replay.archive.merge import Deduplicator, Stream, merge
 from quorum.replay.archive.reading import RowReader
 from quorum.replay.archive.records import RANKS, read_events
@@ -63,10 +63,11 @@ def open_archive(path: Place, book: Book, start_ns: int | None = None, end_ns: i
     it has no row of the book's instruments.
     """
     start, end = start_ns or ALWAYS[0], ALWAYS[1] if end_ns is None else end_ns
-    refused = read_refused(path, start, end)
-    archive = Archive(path, without(find_files(path, start, end), refused), book, start, end)
+    root = Root(path)
+    refused = read_refused(root, start, end)
+    archive = Archive(root, without(find_files(root, start, end), refused), book, start, end)
     archive.refused = counted(refused, archive.instruments)
-    archive.has_session = bool(journal_files(path, book.name, start, end))
+    archive.has_session = bool(journal_files(root, book.name, start, end))
     archive.require_instruments()
     return archive
 
@@ -77,8 +78,9 @@ class Archive:
     Each call of `frames`, `texts`, `control` or `verdicts` starts again from the beginning.
     """
 
-    def __init__(self, root: Place, files: Sequence[SourceFile], book: Book, start_ns: int, end_ns: int) -> None:
-        self.root = root
+    def __init__(self, root: Place | Root, files: Sequence[SourceFile], book: Book, start_ns: int, end_ns: int) -> None:
+        self._root = root_of(root)
+        self.root = self._root.place
         self.files = tuple(files)
         self.instruments = tuple(instrument.id for instrument in book.instruments)
         self.dropped = 0
@@ -140,7 +142,7 @@ class Archive:
         start_ns = self._row_filter.start_ns
         if start_ns <= ALWAYS[0]:
             return False
-        before = find_files(self.root, max(ALWAYS[0], start_ns - MONTH_NS), start_ns)
+        before = find_files(self._root, max(ALWAYS[0], start_ns - MONTH_NS), start_ns)
         return any(
             (found := extent(file)) and found[0] < start_ns and not keys(file).isdisjoint(self.instruments)
             for file in before
@@ -163,7 +165,7 @@ class Archive:
     def require_instruments(self) -> None:
         """Raise ArchiveError unless the archive has a row of at least one of the book's instruments."""
         found: set[str] = set()
-        for file in self._market_files():
+        for file in prefetch(self._market_files(), self._row_filter):  # the replay begins with the same files
             found |= keys(file)
             if not found.isdisjoint(self.instruments):
                 return

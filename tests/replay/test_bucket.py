@@ -22,7 +22,8 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.policy import Policy
 from quorum.connectors.store.ranges import merged, missing_ranges
 from quorum.connectors.store.s3 import S3Store
-from quorum.replay.archive.ahead import AHEAD_FILES, prefetch
+from quorum.replay.archive import ahead
+from quorum.replay.archive.ahead import prefetch
 from quorum.replay.archive.files import EVERYTHING
 from quorum.replay.archive.listing import ALWAYS
 from quorum.replay.archive.locate import find_files
@@ -214,12 +215,23 @@ def test_rejects_a_missing_bucket_or_one_without_an_archive(s3_lake: str) -> Non
         frames("s3://there-is-none/at-all")
 
 
-def test_prefetches_the_next_files_while_one_is_read(folder: Path, s3_lake: str, proxy: FaultProxy) -> None:
+def test_opening_an_archive_lists_each_folder_once(folder: Path, s3_lake: str, proxy: FaultProxy) -> None:
+    where = upload(folder, s3_lake)
+    proxy.requests.clear()
+    sequence(open_archive(where, book(BTC)))
+    listings = [each.path for each in proxy.requests if "list-type" in each.path]
+    assert len(listings) == len(set(listings)) == 4  # the root and three topics
+
+
+def test_prefetches_the_next_files_while_one_is_read(
+    folder: Path, s3_lake: str, proxy: FaultProxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ahead, "AHEAD_FILES", 8)
     files = find_files(upload(folder, s3_lake), *ALWAYS)
     reading = prefetch(files, EVERYTHING)
     assert next(reading) is files[0]
-    wait_for(lambda: all(file.mirror is not None and file.mirror.is_whole for file in files[: AHEAD_FILES + 1]))
-    assert not any(file.mirror is not None and file.mirror.is_whole for file in files[AHEAD_FILES + 2 :])
+    wait_for(lambda: all(file.mirror is not None and file.mirror.is_whole for file in files[:9]))
+    assert not any(file.mirror is not None and file.mirror.is_whole for file in files[10:])
     fetched(proxy)
     files[1].content()
     assert fetched(proxy) == []
@@ -356,7 +368,6 @@ def test_rejects_an_invalid_cache_size(s3_lake: str, monkeypatch: pytest.MonkeyP
 
 READER = """
 import sys
-from quorum.replay.archive.ahead import AHEAD_FILES, prefetch
 from quorum.replay.archive.files import EVERYTHING
 from quorum.replay.archive.locate import find_files
 from quorum.replay.archive.listing import ALWAYS

@@ -22,6 +22,7 @@ from rich.table import Table
 
 from benchmarks.peers.peer import Stopwatch, peak_rss_mb
 from benchmarks.quorum_ema import INSTRUMENT, ema_book
+from benchmarks.ticks import hours
 from quorum.connectors.archive.folders import write
 from quorum.replay.archive.rowgroups import RowFilter, groups
 from quorum.replay.archive.sources import Archive, open_archive
@@ -31,8 +32,8 @@ from quorum.replay.synthetic.walk import START_NS, bars_table, walk, write_bars
 from quorum.schemas.base import NS_PER_DAY
 
 SIZES = (100_000, 300_000, 1_000_000, 3_000_000, 10_000_000)
-FULL_SIZES = (*SIZES, 40_000_000)
-"""More minutes would end after 2100, and later events are invalid."""
+FULL_SIZES = (*SIZES, 30_000_000, 100_000_000)
+"""Numbers of trades. So many minute bars would end after 2100, and later events are invalid."""
 MONTH_NS = START_NS + 31 * NS_PER_DAY
 """End of the replayed month, the first of every archive, in ns."""
 DAY_BARS = 1440
@@ -56,6 +57,11 @@ class Cost(msgspec.Struct, frozen=True):
     """Peak resident memory after the last event, in MB."""
     figures_mb: int
     """The same after computing the figures, which keep every equity mark and price sample, in MB."""
+
+    @property
+    def event_ns(self) -> float:
+        """Processor time per event."""
+        return self.cpu_s / self.events * 1e9
 
 
 class Month(msgspec.Struct, frozen=True):
@@ -112,12 +118,15 @@ def _alone(task: Callable[..., Cost | Month], *arguments: object) -> Cost | Mont
 
 
 def costs(sizes: Sequence[int], scratch: Path, warm: Path) -> Iterator[Cost]:
-    """Yield the cost of replaying a random walk of each size."""
-    for size in sizes:
-        path = scratch / "bars" / "walk.parquet"
-        write_bars(path, size, SEED, INSTRUMENT)
-        cost = _alone(_cost, path, warm, None)
-        path.unlink()
+    """Yield the cost of replaying the first trades of one archive, for each number of them."""
+    archive, ends_ns, written = scratch / "ticks", [], 0
+    for hour in hours(max(sizes), SEED):
+        write(archive, "trades", hour, "ticks")
+        lasts = [size - written - 1 for size in sizes if written < size <= written + len(hour)]
+        ends_ns += [hour["observed_at"][last].as_py() + 1 for last in lasts]
+        written += len(hour)
+    for end_ns in ends_ns:
+        cost = _alone(_cost, archive, warm, end_ns)
         if isinstance(cost, Cost):
             yield cost
 
@@ -138,74 +147,70 @@ def months(scratch: Path, warm: Path) -> Iterator[Month]:
 
 
 class Line(NamedTuple):
-    """One panel of the plot, with logarithmic axes."""
+    """One panel of the plot. Its horizontal axis is logarithmic, and its vertical one starts at zero."""
 
     title: str
     points: Sequence[tuple[float, float]]
-    labels: Sequence[str]
-    """One label per point."""
+    labels: Sequence[tuple[str, str]]
+    """For each point, the text on the horizontal axis and that above the point."""
 
 
-WIDTH, HEIGHT, LEFT, TOP = 380, 260, 20, 50
-LOW_S = 0.05
-"""Lower end of the time axis, in seconds."""
+WIDTH, HEIGHT, LEFT, TOP = 420, 240, 20, 40
 
 
 def drawn(lines: Sequence[Line]) -> str:
     """Return an SVG document with the panels side by side."""
-    high = max(seconds for line in lines for _, seconds in line.points) * 2
-    parts = [_panel(line, LEFT + i * (WIDTH + LEFT), high) for i, line in enumerate(lines)]
-    width, height = LEFT + len(lines) * (WIDTH + LEFT), TOP + HEIGHT + 20
+    parts = [_panel(line, LEFT + i * (WIDTH + LEFT)) for i, line in enumerate(lines)]
+    width, height = LEFT + len(lines) * (WIDTH + LEFT), TOP + HEIGHT + 30
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" font-family="sans-serif"'
         f' font-size="12"><rect width="100%" height="100%" fill="white"/>{"".join(parts)}</svg>\n'
     )
 
 
-def _panel(line: Line, left: int, high: float) -> str:
-    least, most = line.points[0][0], line.points[-1][0]
+def _panel(line: Line, left: int) -> str:
+    least, most, high = line.points[0][0], line.points[-1][0], max(y for _, y in line.points)
 
-    def at(x: float, seconds: float) -> tuple[float, float]:
+    def at(x: float, y: float) -> tuple[float, float]:
         across = math.log(x / least) / math.log(most / least)
-        height_share = math.log(max(seconds, LOW_S) / LOW_S) / math.log(high / LOW_S)
-        return left + 130 + across * (WIDTH - 160), TOP + HEIGHT - 30 - height_share * (HEIGHT - 40)
+        return left + 35 + across * (WIDTH - 70), TOP + HEIGHT - y / high * (HEIGHT - 30)
 
     places = [at(*point) for point in line.points]
     path = " ".join(f"{x:.1f},{y:.1f}" for x, y in places)
     marks = "".join(
         f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3.5" fill="#1f6f8b"/>'
-        f'<text x="{x - 7:.1f}" y="{y - 8:.1f}" text-anchor="end">{label}</text>'
-        for (x, y), label in zip(places, line.labels, strict=True)
+        f'<text x="{x:.1f}" y="{TOP + HEIGHT + 16}" text-anchor="middle" fill="#555">{below}</text>'
+        f'<text x="{x:.1f}" y="{y - 10:.1f}" text-anchor="middle">{above}</text>'
+        for (x, y), (below, above) in zip(places, line.labels, strict=True)
     )
     return (
-        f'<text x="{left}" y="{TOP - 25}" font-size="14" font-weight="bold">{line.title}</text>'
-        f'<text x="{left + 8}" y="{TOP + HEIGHT - 22}" fill="#777">both axes logarithmic</text>'
-        f'<rect x="{left}" y="{TOP - 12}" width="{WIDTH}" height="{HEIGHT}" fill="none" stroke="#ccc"/>'
+        f'<text x="{left}" y="{TOP - 13}" font-size="14" font-weight="bold">{line.title}</text>'
+        f'<rect x="{left}" y="{TOP}" width="{WIDTH}" height="{HEIGHT}" fill="none" stroke="#ccc"/>'
         f'<polyline points="{path}" fill="none" stroke="#1f6f8b" stroke-width="1.5"/>{marks}'
     )
 
 
 def _plot(found: Sequence[Cost], flat: Sequence[Month]) -> str:
     by_events = Line(
-        "Processor time of a replay by its events",
-        [(cost.events, cost.cpu_s) for cost in found],
-        [f"{cost.events:,}: {cost.cpu_s:.2f} s" for cost in found],
+        "Processor time per event, by millions of events",
+        [(cost.events, cost.event_ns) for cost in found],
+        [(f"{cost.events / 1e6:.3g}", f"{cost.event_ns:,.0f} ns") for cost in found],
     )
     folders = [month for month in flat if month.archive in ARCHIVES]
     by_archive = Line(
-        "Of one month, by the days of the archive",
+        "Processor time for one month, by size of archive",
         [(ARCHIVES[month.archive], month.cost.cpu_s) for month in folders],
-        [f"{month.archive}: {month.cost.cpu_s:.2f} s" for month in folders],
+        [(month.archive, f"{month.cost.cpu_s:.2f} s") for month in folders],
     )
     return drawn([by_events, by_archive])
 
 
 def _print(found: Sequence[Cost], flat: Sequence[Month]) -> None:
-    table = Table(caption="bars of one minute, the whole replay: archive in, log and figures out")
+    table = Table(caption="trades, the whole replay: archive in, log and figures out")
     for name in ("events", "cpu s", "wall s", "ns an event, cpu", "peak MB", "with figures"):
         table.add_column(name, justify="right")
     for cost in found:
-        ns = f"{cost.cpu_s / cost.events * 1e9:,.0f}"
+        ns = f"{cost.event_ns:,.0f}"
         memory = f"{cost.replay_mb:,}", f"{cost.figures_mb:,}"
         table.add_row(f"{cost.events:,}", f"{cost.cpu_s:.2f}", f"{cost.wall_s:.2f}", ns, *memory)
     OUT.print(table)
@@ -231,9 +236,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(
         description="Measure how the cost of a replay grows with its events and its archive."
     )
-    parser.add_argument(
-        "--full", action="store_true", help="go up to 40,000,000 events (takes minutes and 1 GB of disk)"
-    )
+    parser.add_argument("--full", action="store_true", help="go up to 100,000,000 events (takes 1 GB of disk)")
     parser.add_argument("--plot", type=Path, metavar="FILE", help="write the tables to this file as SVG charts")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to this JSON file")
     arguments = parser.parse_args(argv)

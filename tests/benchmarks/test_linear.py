@@ -26,10 +26,19 @@ def test_counts_only_the_files_of_the_requested_time_range(tmp_path: Path) -> No
     assert sum(len(frame) for frame in asked.frames()) == 2 * linear.DAY_BARS - 1
 
 
+def test_replays_as_many_trades_as_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def count(_task: object, archive: Path, _warm: Path, end_ns: int) -> Cost:
+        return Cost(sum(len(frame) for frame in open_archive(archive, BOOK, end_ns=end_ns).frames()), 0, 0, 0, 0)
+
+    monkeypatch.setattr(linear, "_alone", count)
+    sizes = [1_000, 200_000, 210_000]
+    assert [cost.events for cost in linear.costs(sizes, tmp_path, tmp_path)] == pytest.approx(sizes, abs=20)
+
+
 def test_the_plot_positions_and_labels_its_points() -> None:
-    plot = ET.fromstring(drawn([Line("Cost", [(1e5, 0.1), (1e6, 1.0)], ["a tenth", "one"])]))
+    plot = ET.fromstring(drawn([Line("Cost", [(1e5, 0.1), (1e6, 1.0)], [("few", "a tenth"), ("many", "one")])]))
     texts = [element.text for element in plot.iter("{http://www.w3.org/2000/svg}text")]
-    assert texts == ["Cost", "both axes logarithmic", "a tenth", "one"]
+    assert texts == ["Cost", "few", "a tenth", "many", "one"]
     (first, second) = plot.iter("{http://www.w3.org/2000/svg}circle")
     assert float(first.attrib["cx"]) < float(second.attrib["cx"])
     assert float(first.attrib["cy"]) > float(second.attrib["cy"])
@@ -44,5 +53,5 @@ def test_prints_tables_and_writes_plot_and_json(tmp_path: Path, monkeypatch: pyt
         linear.main(["--plot", str(tmp_path / "plot.svg"), "--json", str(tmp_path / "figures.json")])
     assert "10,000,000" in shown.get()
     assert "ten years, one file" in shown.get()
-    assert "10,000,000: 5.00 s" in (tmp_path / "plot.svg").read_text()
+    assert ">500 ns<" in (tmp_path / "plot.svg").read_text()
     assert b'"figures_mb": 260' in (tmp_path / "figures.json").read_bytes()

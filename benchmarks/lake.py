@@ -1,4 +1,4 @@
-"""Compare the archiver with a bare Kafka consumer: `python -m benchmarks.lake [--events 10000000] [--folder DIR]`.
+"""Compare the archiver with a bare Kafka consumer: `python -m benchmarks.lake [--events 10000000] [--quick]`.
 
 Starts a local broker and an S3-compatible server (moto, in a separate process). The recorded ticks of
 `../shared/data/ticks` are written to Kafka repeatedly with new times and ids. A bare consumer reads and discards them;
@@ -267,19 +267,11 @@ def rows_of(count: int, usages: dict[str, Usage]) -> Iterator[tuple[str, ...]]:
         )
 
 
-def measured(kafka: Kafka, bucket: str, folder: Path, count: int) -> bool:
-    """Run all steps, print the results, and return whether all checks passed."""
-    local = str(folder / "lake")
-    create_topics(kafka)
-    began = time.monotonic()
-    json_bytes = produce_ticks(kafka, count)
-    OUT.print(f"{count:,} ticks produced in {time.monotonic() - began:,.0f} s")
-    usages = {"a bare consumer that discards": discard(kafka)}
-    usages["the archiver, into a folder"] = archive(kafka, local, folder / "local.log", count)
-    shared = str(folder / "shared")
+def compared(kafka: Kafka, bucket: str, folder: Path, count: int, usages: dict[str, Usage]) -> dict[str, bool]:
+    """Archive the ticks in two more ways and restore them. Add the times to `usages`, and return the checks."""
+    local, shared = str(folder / "lake"), str(folder / "shared")
     usages["two archivers, into a folder"] = archive(kafka, shared, folder / "shared.log", count, 2)
     usages["the archiver, into a bucket"] = archive(kafka, bucket, folder / "s3.log", count)
-    lake_bytes, plain_bytes = sizes(open_store(local))
     OUT.print("archived three times")
     before = digests(kafka)
     delete_topics(kafka)
@@ -287,13 +279,29 @@ def measured(kafka: Kafka, bucket: str, folder: Path, count: int) -> bool:
     restore(kafka, open_store(bucket), ["ticks"])
     usages["restored from the bucket"] = Usage(time.monotonic() - began, time.process_time() - cpu)
     OUT.print("restored")
-    checks = {
+    return {
         "restored topic equals the archived one": digests(kafka) == before,
         "verify --deep of the folder": not verify(open_store(local), deep=True).faults,
         "verify --deep of the folder with two archivers": not verify(open_store(shared), deep=True).faults,
         "verify --deep of the bucket": not verify(open_store(bucket), deep=True).faults,
         "replays from all three give one log": len({replay(lake, folder) for lake in (bucket, local, shared)}) == 1,
     }
+
+
+def measured(kafka: Kafka, folder: Path, count: int, *, quick: bool) -> bool:
+    """Run the steps, print the results, and return whether all checks passed."""
+    local = str(folder / "lake")
+    create_topics(kafka)
+    began = time.monotonic()
+    json_bytes = produce_ticks(kafka, count)
+    OUT.print(f"{count:,} ticks produced in {time.monotonic() - began:,.0f} s")
+    usages = {"a bare consumer that discards": discard(kafka)}
+    usages["the archiver, into a folder"] = archive(kafka, local, folder / "local.log", count)
+    checks = {"verify of the folder": not verify(open_store(local)).faults}
+    if not quick:
+        with s3(folder) as bucket:
+            checks |= compared(kafka, bucket, folder, count, usages)
+    lake_bytes, plain_bytes = sizes(open_store(local))
     table = Table("", "s", "events/s", "to bare", "CPU s", "events/CPU s", "peak MB", title=f"{count:,} ticks")
     for row in rows_of(count, usages):
         table.add_row(*row)
@@ -311,14 +319,16 @@ def main() -> None:
     """Run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--events", type=int, default=10_000_000)
+    parser.add_argument("--quick", action="store_true", help="stop after the first archiver")
     parser.add_argument("--folder", type=Path, help="folder for temporary files, about 500 bytes per event")
     arguments = parser.parse_args()
     if not TICKS.is_dir():
         raise SystemExit(f"{TICKS} not found: this benchmark needs the recorded ticks")
     folder = Path(mkdtemp(prefix="quorum-lake-", dir=arguments.folder))
     try:
-        with Broker(folder / "kafka", short_lived=False) as broker, s3(folder) as bucket:
-            if not measured(Kafka(bootstrap=broker.bootstrap, namespace="lake."), bucket, folder, arguments.events):
+        with Broker(folder / "kafka", short_lived=False) as broker:
+            kafka = Kafka(bootstrap=broker.bootstrap, namespace="lake.")
+            if not measured(kafka, folder, arguments.events, quick=arguments.quick):
                 raise SystemExit(1)
     finally:
         shutil.rmtree(folder)

@@ -101,7 +101,8 @@ def disable_retention(kafka: Kafka, topics: Sequence[str]) -> None:
     resources = [
         ConfigResource(ResourceType.TOPIC, kafka.name(topic), incremental_configs=unlimited) for topic in topics
     ]
-    answers = Cluster(kafka).admin.incremental_alter_configs(resources) if resources else {}
+    cluster = Cluster(kafka)  # must outlive the answers: a client that is freed cancels its requests
+    answers = cluster.admin.incremental_alter_configs(resources) if resources else {}
     for resource, answer in answers.items():
         try:
             answer.result(CHANGE_TIMEOUT_S)
@@ -111,8 +112,8 @@ def disable_retention(kafka: Kafka, topics: Sequence[str]) -> None:
 
 def trim(kafka: Kafka, topic: str, partition: int, offset: int) -> None:
     """Delete a partition's records before an offset. Raises KafkaError if the brokers refuse."""
-    place = TopicPartition(kafka.name(topic), partition, offset)
-    for answer in Cluster(kafka).admin.delete_records([place]).values():
+    place, cluster = TopicPartition(kafka.name(topic), partition, offset), Cluster(kafka)
+    for answer in cluster.admin.delete_records([place]).values():
         try:
             answer.result(CHANGE_TIMEOUT_S)
         except KafkaException as error:

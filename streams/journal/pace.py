@@ -28,9 +28,9 @@ class Pace:
     def reserve(self, began_s: float, took_s: float, books: int) -> float:
         """Reserve time for a transaction with inputs of `books` books, and return when that time is over.
 
-        A slow transaction reserves as much as it took, so a busy machine gets fewer and larger ones.
+        A slow transaction reserves nearly twice what it took, so a busy machine gets fewer and larger ones.
         """
-        cost_s = max(took_s, TRANSACTION_S + BOOK_S * books)
+        cost_s = max(2 * took_s - TRANSACTION_S, TRANSACTION_S + BOOK_S * books)
         with self._lock:
             self._free_at_s = min(max(self._free_at_s, began_s) + cost_s, began_s + MAX_WAIT_S)
             return self._free_at_s

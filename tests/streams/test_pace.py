@@ -21,8 +21,8 @@ def test_busy_sequencers_share_the_time_equally(sequencers: int, books: int) -> 
     assert periods_s(sequencers, books) == pytest.approx([sequencers * (TRANSACTION_S + books * BOOK_S)] * sequencers)
 
 
-def test_slow_transactions_become_fewer() -> None:
-    assert periods_s(2, 1, took_s=0.03) == pytest.approx([0.06, 0.06])
+def test_slow_transactions_leave_nearly_half_the_time_to_others() -> None:
+    assert periods_s(1, 1, took_s=0.03) == pytest.approx([0.06 - TRANSACTION_S])
 
 
 def test_no_number_of_books_makes_inputs_wait_longer_than_the_limit() -> None:

@@ -14,6 +14,8 @@ from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from quorum.experiments.matrix.asking import asks, questions
 from quorum.experiments.matrix.folds import Folds, Holdout
 from quorum.experiments.matrix.plan import Candidate, Plan, Window, drawn
@@ -59,9 +61,30 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
     holdouts = [holdout for path in folds.paths for holdout in path]
     rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
     runner.run([row for each in rows.values() for row in each])
-    whole = runner.outcomes[plan.rows(ranking[0].candidate, plan.periods)[0]]
-    tested = {h: [_unchosen(h, training[h.split], whole)] * plan.matrix.seeds * plan.matrix.samples for h in holdouts}
-    return Findings(ranking, training, tested | {h: [runner.outcomes[row] for row in rows[h]] for h in rows})
+    tested = {}
+    for holdout in holdouts:
+        idle = [_unchosen(holdout, training[holdout.split])] * plan.matrix.seeds * plan.matrix.samples
+        outcomes = [runner.outcomes[row] for row in rows[holdout]] if holdout in rows else idle
+        market = _market(runner, ranking, training[holdout.split][0].candidate.book)
+        tested[holdout] = [_against(market, one) for one in outcomes]
+    return Findings(ranking, training, tested)
+
+
+def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, float]:
+    """Return the daily returns of buying a book's instruments once, and holding them over the whole periods.
+
+    A window's own buy and hold would pay a fee, and miss the move before its first close, at every window.
+    """
+    rows = (runner.plan.repeats(one.candidate, runner.plan.periods)[0] for one in ranking if one.candidate.book == book)
+    whole = [runner.outcomes[row] for row in next(rows)]
+    return {at: change for one in whole for at, change in zip(one.days, one.market, strict=True)}
+
+
+def _against(market: dict[int, float], test: Outcome) -> Outcome:
+    """Return the outcome of a test window with these returns as its market."""
+    if not market and not test.failure:
+        return failure("all runs of its book over the whole period failed")
+    return replace(test, market=tuple(market.get(at, 0.0) for at in test.days))
 
 
 def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Candidate]]:
@@ -88,15 +111,11 @@ def _score(runner: Runner, candidate: Candidate, windows: Sequence[Window]) -> S
     return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)
 
 
-def _unchosen(holdout: Holdout, ranking: Sequence[Score], whole: Outcome) -> Outcome:
-    """Return the outcome of a split without a winner, which stays in cash. Its market is that of the run `whole`."""
+def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:
+    """Return the outcome of a split without a winner, which stays in cash."""
     if not ranking[0].metrics:
         return failure("all candidates failed in training")
-    if whole.failure:
-        return whole
-    by_day = dict(zip(whole.days, whole.market, strict=True))
-    market = tuple(by_day.get(at, 0.0) for at in holdout.days)
-    return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(market), market=market)
+    return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(holdout.days))
 
 
 class Preview(NamedTuple):

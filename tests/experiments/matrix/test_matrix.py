@@ -244,6 +244,12 @@ def test_two_of_six_groups_give_five_paths_that_stay_in_cash_without_a_winner(la
     assert "15 of 15 splits had no winner" in str(summary["caveats"])
 
 
+def test_buy_and_hold_does_not_depend_on_how_the_days_are_cut_into_windows(lab: Lab) -> None:
+    cuts = [{"method": "cross_validation", "groups": n, "purge_days": 0, "embargo_days": 0} for n in (2, 6)]
+    few, many = (lab.summary(validation=how)["median_path"]["buy_and_hold"]["total_return_pct"] for how in cuts)
+    assert few == many != 0
+
+
 @pytest.mark.slow
 def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
     with stub_model() as stub:

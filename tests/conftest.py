@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 SLOW = {
     *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation"),
@@ -34,6 +35,9 @@ settings.register_profile("ci", UNTIMED, derandomize=True, database=None)
 settings.register_profile("deep", UNTIMED, max_examples=5_000)
 pytest.register_assert_rewrite("tests.replay.timeline.truth")
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
+if settings().derandomize:
+    # Hypothesis also draws the literals of our imported modules. Examples would depend on which tests ran before.
+    pytest.MonkeyPatch().setattr(providers, "is_local_module_file", lambda _: False)
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make test &`; some tests send SIGINT
     signal.signal(signal.SIGINT, signal.default_int_handler)

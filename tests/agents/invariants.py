@@ -48,6 +48,7 @@ class Witness:
         self._requested_entries: set[str] = set()
         self._entry_days: list[int] = []
         self._unfilled: dict[str, tuple[str, Decimal]] = {}
+        self._reduce_only: set[str] = set()
         self._filled: dict[str, Decimal] = {}
         self._scheduled: dict[str, Decimal] = {}
         """What the schedules had yet to fill before the current journal entry, by instrument."""
@@ -155,10 +156,11 @@ class Witness:
         assert approval.expires_at >= approval.observed_at
 
     def _exposure(self, index: int) -> Decimal:
-        """Return the notional held now, or after all working entries and exits have filled if that is larger."""
+        """Return the notional held now, or after all working entries have filled if that is larger."""
         held = self.desk.portfolio.quantity(index)
         name = self.desk.book.instruments[index].id
-        expected = held + sum((left for instrument, left in self._unfilled.values() if instrument == name), ZERO)
+        opening = (working for order, working in self._unfilled.items() if order not in self._reduce_only)
+        expected = held + sum((left for instrument, left in opening if instrument == name), ZERO)
         return max(abs(held), abs(expected)) * self.desk.portfolio.unit(index)
 
     def _follow_order(self, event: Event) -> None:
@@ -176,6 +178,8 @@ class Witness:
         approval = self._approvals.get(order.approval)
         assert approval is not None, "an order without an approval"
         assert order.instrument == approval.instrument
+        if order.reduce_only:
+            self._reduce_only.add(order.id)
         if self.desk.book.execution.style != "market":
             self._check_child(order, approval)
         elif order.role in ("entry", "exit"):

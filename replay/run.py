@@ -27,6 +27,7 @@ from quorum.replay.archive.sources import Archive, archived_inputs, open_archive
 from quorum.replay.cassette.apply import load_recorded_answers
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.cassette.voters import check_voters
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -56,13 +57,14 @@ class Run:
     """A replay that reports progress and can be stopped."""
 
     def __init__(self, book: Book, settings: Settings) -> None:
-        """Open the archive and the recorded verdicts. Raises ArchiveError if one is unusable. Writes nothing."""
+        """Open the archive and the recorded verdicts. Raises QuorumError if one is unusable. Writes nothing."""
         self.book = book
         self.settings = settings
         self._source = self._opened()
         self._replayed = settings.replayed()
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
         self._recorded, self._asked = recorded, None if settings.cassette is None else load_asked(settings.cassette)
+        self._overruled = check_voters(settings.verdicts, book)
         self._recorded_answers = None
         if settings.verdicts is not None:
             are_logged = settings.log == "full"
@@ -80,7 +82,8 @@ class Run:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
         reasons = cautions(self.book, self._source, has_record=recorded)
-        return [*(f"this book will not trade: {each}" for each in reasons), *caveats.of_marks(self.book)]
+        idle = [f"this book will not trade: {each}" for each in reasons]
+        return [*idle, *self._overruled, *caveats.of_marks(self.book)]
 
     def stop(self) -> None:
         """End the run before the next event. The results so far are kept and marked as partial."""

@@ -238,9 +238,9 @@ class SharedData:
 
     def outcome(self, book: Book, setting: Setting) -> Outcome:
         """Replay a book to its end and return the outcome."""
-        gateway, recorded = self._answers.for_run(book)
         desk, log = Desk(book, REPLAY), SweepLog()
         try:
+            gateway, recorded = self._answers.for_run(book)
             predictor = predictor_of(book)
             warmed = self._past.warm(desk, predictor) if self._past else None
             engine = Engine(desk, SimulatedExchange(book), gateway, log, recorded, predictor)

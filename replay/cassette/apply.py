@@ -232,12 +232,12 @@ def answers_to(
 
 
 def can_apply(book: Book) -> bool:
-    """Return whether a question depends only on the market, ends before the next, and no breaker counts its answers."""
+    """Return whether a question depends only on the market, ends before the next, and matters to no breaker."""
     analysts = book.analysts
     if book.questions_depend_on_trades or book.consensus.learns or analysts.screen:
         return False
-    is_counted = book.breakers.uses(("failed_verdicts", "disagreement"))
-    return bool(analysts.models) and analysts.deadline_s <= analysts.every_min * 60 and not is_counted
+    is_watched = book.breakers.uses(("failed_verdicts", "disagreement", "data_gap"))  # the last checks at every tick
+    return bool(analysts.models) and analysts.deadline_s <= analysts.every_min * 60 and not is_watched
 
 
 def _alike(run: Path, book: Book) -> bool:

@@ -15,6 +15,7 @@ from quorum.replay.archive.files import Place
 from quorum.replay.cassette.apply import RecordedAnswers, answers_to, can_apply, load_recorded_answers
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
+from quorum.replay.cassette.voters import check_voters
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import VerdictRequested
 
@@ -57,7 +58,8 @@ class SharedAnswers:
         """By what decides questions and votes: their answers, or the gateway of the only run that has asked them."""
 
     def for_run(self, book: Book) -> tuple[SharedGateway, RecordedAnswers | None]:
-        """Return the gateway for a run, and the answers that it may apply."""
+        """Return the gateway for a run, and the answers that it may apply. Raises BookError, see `check_voters`."""
+        check_voters(self._run, book)
         voters = msgspec.json.encode((book.models, book.on_unrecorded))
         gateway = SharedGateway(
             ReplayGateway(book, self._recorded, offline_voters(book), self._asked),

@@ -44,6 +44,7 @@ from quorum.schemas.book.book import (
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.codec import encode
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 from tests.replay.archives import archive as write_archive
@@ -289,6 +290,27 @@ def test_does_not_apply_an_answer_if_its_record_is_damaged(damage: Damage, run: 
 def test_votes_are_counted_again_by_the_rules_of_the_replayed_book(consensus: ConsensusSettings, run: Path) -> None:
     (run / SIGNALS).unlink()
     assert compare_full_logs(replace(asking(), consensus=consensus), run, quiet(1)) > 50
+
+
+def test_a_watch_for_data_gaps_sees_the_tick_of_every_question(run: Path) -> None:
+    book = replace(asking(), breakers=BreakerSettings(max_data_gap_s=600))
+    assert compare_full_logs(book, run, quiet(1)) == 0
+
+
+def test_refuses_the_verdicts_of_another_voter_with_the_same_name(run: Path, tmp_path: Path) -> None:
+    book = replace(asking(), models=asking().models | {"trend": ModelSettings(kind="letters")})
+    archive = _archived(quiet(1), tmp_path / "archive")
+    with pytest.raises(BookError, match="model 'trend' is of kind trend, but the book's is letters"):
+        Run(book, Settings(archive=archive, out=tmp_path / "out", verdicts=run))
+    [outcome] = sweep(msgspec.json.decode(encode(book)), [{}], Sources(archive=archive, verdicts=run), 1)
+    assert "rename it" in outcome.failure
+
+
+def test_warns_that_recorded_verdicts_keep_their_latency(run: Path, tmp_path: Path) -> None:
+    slower = replace(asking().models["trend"], latency_ms=40_000)
+    settings = Settings(archive=_archived(quiet(1), tmp_path / "archive"), out=tmp_path / "out", verdicts=run)
+    assert "latency_ms" not in str(Run(asking(), settings).cautions())
+    assert "latency_ms" in str(Run(replace(asking(), models=asking().models | {"trend": slower}), settings).cautions())
 
 
 def test_does_not_apply_an_answer_if_its_prompt_was_answered_twice(run: Path) -> None:

@@ -166,9 +166,9 @@ def _print(results: Sequence[Result], ticks_per_s: float) -> None:
 
 def _plot(results: Sequence[Result]) -> str:
     line = Line(
-        "Processor time of a live event by the number of books",
-        [(result.books, result.us_per_entry / 100) for result in results],  # the axis begins at 0.05
-        [f"{result.books}: {result.us_per_entry:,.0f} µs" for result in results],
+        "Processor time per journal entry, by number of books",
+        [(result.books, result.us_per_entry) for result in results],
+        [(str(result.books), f"{result.us_per_entry:,.0f} µs") for result in results],
     )
     return drawn([line])
 
@@ -183,6 +183,8 @@ def main() -> None:
     parser.add_argument("--patience", type=float, default=40.0, help="seconds to wait until the books are ready")
     parser.add_argument("--plot", type=Path, metavar="FILE", help="write the cost per entry to this file as SVG")
     arguments = parser.parse_args()
+    if arguments.plot and len(set(arguments.books)) == 1:
+        parser.error("--plot needs at least two numbers of --books")
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-books-")))
         bootstrap = arguments.bootstrap or stack.enter_context(Broker(folder / "kafka", short_lived=False)).bootstrap

@@ -173,7 +173,8 @@ class BulkDesk(ABC):
         if self.exits and self.exits.state.positions:
             answered = min(answered, self._reach.next_row(frame, lo, self.exits.state.levels))
         if self.market_watch:
-            answered = self.market_watch.next_row(frame, lo, min(hi, answered))
+            end = lo + int(frame.observed_at[lo:hi].searchsorted(until))  # rows beyond it would be measured in vain
+            answered = self.market_watch.next_row(frame, lo, min(end, answered))
         cash, span = self.portfolio.cash_float, (lo, hi, until, answered)
         stop, noted, self.tick_is_due = self._scan_rows.call(
             frame.columns, self._arrays, cash, watch, span, timers, self.asked, self._record, self._room

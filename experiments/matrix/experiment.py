@@ -61,11 +61,11 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
     holdouts = [holdout for path in folds.paths for holdout in path]
     rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
     runner.run([row for each in rows.values() for row in each])
-    tested = {}
+    markets, tested = {book: _market(runner, ranking, book) for book in plan.books}, {}
     for holdout in holdouts:
         idle = [_unchosen(holdout, training[holdout.split])] * plan.matrix.seeds * plan.matrix.samples
         outcomes = [runner.outcomes[row] for row in rows[holdout]] if holdout in rows else idle
-        market = _market(runner, ranking, training[holdout.split][0].candidate.book)
+        market = markets[training[holdout.split][0].candidate.book]
         tested[holdout] = [_against(market, one) for one in outcomes]
     return Findings(ranking, training, tested)
 

@@ -277,7 +277,7 @@ def distance_on_tick(price: Decimal | None, tick: Decimal) -> Decimal | None:
 
 
 def set_levels(sizing: Sizing, event: TradeProposed, tick: Decimal) -> None:
-    """Give an entry the stop, target and limit of its proposal, as prices or distances rounded to ticks."""
+    """Set an entry's stop, target and limit from its proposal, as prices or distances rounded to ticks."""
     side = SIDE_OF[event.target]
     if event.stop_price is not None:
         sizing.stop_price = level_on_tick(exact(event.stop_price), tick, -side)

@@ -46,7 +46,7 @@ def median_path(folds: Folds, found: Findings, paths: Sequence[Metrics], periods
 
 
 def out_of_sample(paths: Sequence[Metrics], median: MedianPath | None) -> str:
-    """Say what choosing earned on unseen days, what the market earned, and whether the edge is more than chance."""
+    """Describe the result on unseen days, that of the market, and whether the edge is more than chance."""
     if not paths:
         return "Nothing was tested out of sample; add `validation` to the matrix."
     if median is None:

@@ -211,8 +211,8 @@ def load_recorded_answers(
     """Read the recorded questions of a run for a replay of `book`; `recorded` are the run's verdicts.
 
     Return None, so that every question is asked, if the run has no questions, if its book differs in instruments,
-    features or analysts, or unless `can_apply`. Unreadable lines are skipped, and their questions asked.
-    Set `are_logged` for a replay with a full log.
+    features or analysts, or if `can_apply` is false. Unreadable lines are skipped, and their questions asked. Set
+    `are_logged` for a replay with a full log.
     """
     if isinstance(run, str):  # a bucket contains an archive, which has no questions
         return None

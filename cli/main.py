@@ -16,6 +16,7 @@ from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
 from quorum.cli.experiments import attribution, experiment, gap, imported, ledger, luck, recall
+from quorum.cli.learning import train
 from quorum.cli.lessons import commands as lessons
 from quorum.cli.live import acl, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
@@ -56,6 +57,7 @@ serve.register(app)
 tokens.register(app)
 mcp.register(app)
 dataset.register(app)
+train.register(app)
 importing.register(app)
 backfill.register(app)
 data.register(app)

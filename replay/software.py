@@ -6,6 +6,7 @@ from functools import cache
 from hashlib import sha256
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
+from types import ModuleType
 
 import msgspec
 
@@ -23,14 +24,16 @@ class Software(msgspec.Struct, frozen=True):
         return f"Quorum {self.version} ({self.code_sha256[:8]})"
 
 
-@cache
 def this_software() -> Software:
-    """Return the software of this process.
+    """Return the software of this process. The digest covers `agents` and `schemas`."""
+    return software_of(agents, schemas)
 
-    The digest covers the path and source of every module in `agents` and `schemas`.
-    """
+
+@cache
+def software_of(*packages: ModuleType) -> Software:
+    """Return the release, and a digest of the path and source of every module in these packages."""
     digest = sha256()
-    for package in (agents, schemas):
+    for package in packages:
         root = Path(str(package.__file__)).parent
         for path in sorted(root.rglob("*.py")):
             digest.update(f"{root.name}/{path.relative_to(root).as_posix()}\n".encode())

@@ -21,9 +21,12 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     "strategies": frozenset({"schemas", "agents", "connectors"}),
     "replay": frozenset({"schemas", "agents", "connectors", "strategies"}),
     "experiments": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
+    "learning": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "experiments"}),
     "streams": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
     "api": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "streams"}),
-    "cli": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "experiments", "streams", "api"}),
+    "cli": frozenset(
+        {"schemas", "agents", "connectors", "strategies", "replay", "experiments", "learning", "streams", "api"}
+    ),
     "research": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "experiments", "cli"}),
 }
 """The layers: for each package, the other packages of the project that it may import."""

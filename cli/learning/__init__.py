@@ -1,0 +1,1 @@
+"""Commands that train models of your own and manage their versions."""

@@ -1,0 +1,1 @@
+"""Trains models of your own from the log, and measures them before they vote."""

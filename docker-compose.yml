@@ -17,7 +17,7 @@ x-worker: &worker
   environment: &environment
     QUORUM_KAFKA_BOOTSTRAP: kafka:19092
     QUORUM_KAFKA_NAMESPACE: ${QUORUM_KAFKA_NAMESPACE:-}
-    QUORUM_HEALTH_NAMES: sequencer,desk,gateway,executor,archiver # host names that Prometheus scrapes
+    QUORUM_HEALTH_NAMES: sequencer,desk,gateway,executor,archiver,alerts # host names that Prometheus scrapes
     QUORUM_TRUST_DIR: /trusted # outlives the container: a desk needs a book's old files to reach the new ones
   volumes:
     - ${QUORUM_BOOKS:-./examples}:/books:ro
@@ -114,6 +114,14 @@ services:
         condition: service_healthy
       store:
         condition: service_healthy
+
+  # Starts with `--profile alerts`. Put the secrets that the routes name into .env.alerts (docs/alerts.md).
+  alerts:
+    <<: *worker
+    profiles: [alerts]
+    command: [worker, alerts, "/books/${QUORUM_ROUTES:-alerts.yaml}", --worker, alerts-1, --host, 0.0.0.0, --port, "9100"]
+    env_file: [{path: .env.alerts, required: false}]
+    depends_on: [] # it reports a broker that does not start
 
   prometheus:
     image: prom/prometheus:v3.5.0@sha256:63805ebb8d2b3920190daf1cb14a60871b16fd38bed42b857a3182bc621f4996

@@ -10,10 +10,10 @@ import msgspec
 from quorum.agents.agent import Agent, State
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import Command
+from quorum.schemas.events.control import Command, TradeConfirmed, TradeDeclined
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.schemas.signing import is_signed_by
+from quorum.schemas.signing import CONFIRM_ONLY, is_signed_by
 
 MAX_AGE_NS = 60 * NS_PER_MIN
 """Maximum age of a signed command. Commands are remembered for as long, so that nobody can replay one."""
@@ -60,8 +60,8 @@ class Authority(Agent[AuthorityState]):
             return "it is not signed"
         if command.key != self.book.name or not is_signed_by(command, key):
             return "the signature is not that of the operator's key for this command"
+        if key.lstrip().startswith(CONFIRM_ONLY) and not isinstance(command, TradeConfirmed | TradeDeclined):
+            return "the operator's key may only confirm and decline trades"
         if command.observed_at - command.occurred_at > MAX_AGE_NS:
             return "it was given over an hour ago by the operator's clock"
-        if command.id in self.state.followed:
-            return "it was followed before"
-        return ""
+        return "it was followed before" if command.id in self.state.followed else ""

@@ -18,7 +18,7 @@ from quorum.cli.data import backfill, building, data, importing, lake, project, 
 from quorum.cli.experiments import attribution, experiment, gap, imported, ledger, luck, recall
 from quorum.cli.learning import train
 from quorum.cli.lessons import commands as lessons
-from quorum.cli.live import acl, conformance, control, letters, live, review, status
+from quorum.cli.live import acl, alerts, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
 from quorum.cli.output import guard_output
 from quorum.cli.replay import calibration, compare, dataset, demo, record, replay, sweep, whatif, why
@@ -74,6 +74,7 @@ calibration.register(models.commands)
 running.register(app)
 control.register(app)
 acl.register(app)
+alerts.register(app)
 review.register(app)
 lessons.register(app)
 letters.register(app)

@@ -10,6 +10,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import Command
 
 KEY_TYPE = "ssh-ed25519"
+CONFIRM_ONLY = "confirm-only "
+"""Option before a key in a book, as in `authorized_keys`: the key may only confirm and decline waiting trades."""
 _PREFIX = binascii.a2b_hex("0000000b") + KEY_TYPE.encode() + binascii.a2b_hex("00000020")
 """First bytes of an OpenSSH key: length and name of the key type, and length of the key itself."""
 _PURPOSE = b"quorum command\n"
@@ -36,11 +38,11 @@ def is_signed_by(command: Command, key: str) -> bool:
 
 
 def key_bytes(key: str) -> bytes:
-    """Return the 32 bytes of a public key in OpenSSH format, with or without a comment.
+    """Return the 32 bytes of a public key in OpenSSH format, with or without option and comment.
 
     Raises ValueError if it is invalid.
     """
-    kind, _, rest = key.strip().partition(" ")
+    kind, _, rest = key.strip().removeprefix(CONFIRM_ONLY).partition(" ")
     blob = binascii.a2b_base64(rest.partition(" ")[0], strict_mode=True) if kind == KEY_TYPE else b""
     if not blob.startswith(_PREFIX) or len(blob) != len(_PREFIX) + 32:
         raise ValueError(f"is not a public key of the form `{KEY_TYPE} AAAA...`")

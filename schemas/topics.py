@@ -18,6 +18,7 @@ from quorum.schemas.events import (
     lessons,
     lifecycle,
     market,
+    notices,
     operations,
     placements,
     predictions,
@@ -32,6 +33,7 @@ Role = Literal[
     "gateway",
     "executor",
     "archiver",
+    "alerts",
     "bars",
     "sentiment",
     "prices",
@@ -53,14 +55,14 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
     written_by: tuple[Role, ...]
     read_by: tuple[Role, ...] = ()
     """Roles that read this topic, besides those that read every topic."""
-    key: Literal["instrument", "book", "model"]
+    key: Literal["instrument", "book", "model", "notice"]
     partitions: int
     retention_days: int
     """Retention in days; -1 keeps records forever."""
     compacted: bool = False
     is_input: bool = False
-    """Whether the sequencer merges this topic into the journal. All other topics except `sentiment` and
-    `model-calls` are derived from the journal."""
+    """Whether the sequencer merges this topic into the journal. All other topics except `sentiment`,
+    `model-calls` and `notices` are derived from the journal."""
 
 
 TOPICS: tuple[Topic, ...] = (
@@ -191,7 +193,7 @@ TOPICS: tuple[Topic, ...] = (
         name="journal",
         events=(control.ClockTicked, control.BacklogFound),
         written_by=("sequencer",),
-        read_by=("desk", "sequencer", "gateway", "executor", "venue"),
+        read_by=("desk", "sequencer", "gateway", "executor", "venue", "alerts"),
         key="book",
         partitions=8,
         retention_days=-1,
@@ -258,6 +260,7 @@ TOPICS: tuple[Topic, ...] = (
             lessons.LessonEnded,
         ),
         written_by=("desk",),
+        read_by=("alerts",),
         key="book",
         partitions=8,
         retention_days=-1,
@@ -281,6 +284,7 @@ TOPICS: tuple[Topic, ...] = (
             trades.TradeClosed,
         ),
         written_by=("desk",),
+        read_by=("alerts",),
         key="book",
         partitions=8,
         retention_days=-1,
@@ -294,7 +298,7 @@ TOPICS: tuple[Topic, ...] = (
             lifecycle.SoftwareChanged,
         ),
         written_by=("desk",),
-        read_by=("sequencer", "desk", "gateway", "executor", "venue"),
+        read_by=("sequencer", "desk", "gateway", "executor", "venue", "alerts"),
         key="book",
         partitions=8,
         retention_days=-1,
@@ -303,9 +307,20 @@ TOPICS: tuple[Topic, ...] = (
         name="alerts",
         events=(operations.AlertRaised, operations.ProcessingFailed),
         written_by=("sequencer", "desk", "gateway", "executor"),
+        read_by=("alerts",),
         key="book",
         partitions=1,
         retention_days=365,
+    ),
+    Topic(
+        name="notices",
+        events=(notices.NoticeQueued, notices.DeliveryChanged, notices.AlertsScanned),
+        written_by=("alerts",),
+        read_by=("alerts",),
+        key="notice",
+        partitions=1,
+        retention_days=-1,
+        compacted=True,
     ),
     Topic(
         name="snapshots",
@@ -331,7 +346,7 @@ TOPICS: tuple[Topic, ...] = (
         name="executors",
         events=(operations.ExecutorReported,),
         written_by=("venue",),
-        read_by=("venue",),
+        read_by=("venue", "alerts"),
         key="book",
         partitions=1,
         retention_days=1,
@@ -340,7 +355,7 @@ TOPICS: tuple[Topic, ...] = (
         name="progress",
         events=(operations.JournalProcessed,),
         written_by=("desk",),
-        read_by=("sequencer", "desk", "executor"),
+        read_by=("sequencer", "desk", "executor", "alerts"),
         key="book",
         partitions=8,
         retention_days=-1,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import ExitStack
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
+from quorum.cli.live.alerts import Alerting, run_alerts
 from quorum.cli.live.export import export
 from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
@@ -74,6 +74,7 @@ def live(
     executor: Executor = "paper",
     yes: Yes = False,
     shadow: Annotated[bool, typer.Option("--shadow", help="Run paper copies, named NAME-shadow, instead.")] = False,
+    alerts: Annotated[Path | None, typer.Option(help="Deliver alerts by these routes.", metavar="ROUTES.yaml")] = None,
 ) -> None:
     """Trade live, with all roles in one process.
 
@@ -95,16 +96,16 @@ def live(
 
     archiving = _ArchiverOptions(lake, every_s, ()) if lake else None
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
-    _run(roles, name, port, host, start, archiving, _BookFiles(books, yes, shadow), warm_up)
+    _run(roles, name, port, host, start, archiving, _BookFiles(books, yes, shadow), warm_up, alerts)
 
 
 def worker(
     role: Annotated[
-        Literal["sequencer", "desk", "gateway", "executor", "archiver", "bars", "sentiment", "feed"],
+        Literal["sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed"],
         typer.Argument(help="Role to run."),
     ],
     subject: Annotated[
-        str, typer.Argument(help="Feed to run, or a book whose Python files may run.", metavar="[FEED|BOOK.yaml]")
+        str, typer.Argument(help="Feed, routes of alerts, or a book to trust.", metavar="[FEED|ROUTES.yaml|BOOK.yaml]")
     ] = "",
     name: Name = "",
     port: Port = 0,
@@ -137,6 +138,8 @@ def worker(
 
     Example: quorum worker executor real.yaml --venue binance
 
+    Example: quorum worker alerts alerts.yaml
+
     Example: quorum worker desk --worker desk-1
 
     Example: quorum worker gateway btc.yaml
@@ -157,6 +160,8 @@ def worker(
         from quorum.cli.live.feeding import run_feed
 
         run_feed([subject] if subject else [], feeds, name, port, host)
+    elif role == "alerts":
+        run_alerts(Path(subject), name, port, host)
     elif role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
         _run((), name, port, host, start, _ProcessorOptions(role, paid))
     elif role == "archiver":
@@ -175,6 +180,8 @@ def _check_options(role: str, subject: str, feeds: Path | None, lake: str, topic
         raise QuorumError(
             f"unexpected argument {subject} for {role}; to start a book, run `quorum books apply BOOK.yaml`"
         )
+    if role == "alerts" and not subject:
+        raise QuorumError("name the file with the routes: `quorum worker alerts ROUTES.yaml`; see docs/alerts.md")
     if feeds is not None and role != "feed":
         raise QuorumError(f"--feeds applies only to `quorum worker feed NAME`; omit it for {role}")
     if role == "archiver" and not lake:
@@ -254,6 +261,7 @@ def _run(
     options: _ArchiverOptions | _ProcessorOptions | None,
     files: _BookFiles | None = None,
     warm_up: str = "",
+    routes: Path | None = None,
 ) -> None:
     from quorum.cli.book.files import load_book
     from quorum.streams.executor.shadow import shadow_of
@@ -275,7 +283,8 @@ def _run(
     user: User = options.role if isinstance(options, _ProcessorOptions) else "archiver"
     shown = name or ("live" if len(roles) > 1 else roles[0] if roles else user)
     secrets = [value for variable, value in os.environ.items() if variable.endswith(SECRETS)]  # also of future books
-    logs.configure(shown, secrets=[kafka.password, *keys, *secrets])
+    alerting = Alerting(routes, kafka) if routes else None
+    logs.configure(shown, secrets=[kafka.password, *keys, *secrets, *(alerting.secrets if alerting else ())])
     create_topics(kafka)
     registry = Registry(kafka)
     if files:
@@ -289,14 +298,15 @@ def _run(
         extra_roles["archiver"] = partial(_archiver, options, kafka, health, name)
     if warm_up:
         extra_roles["warm-up"] = partial(_warm_up, kafka, warm_up, books)
-    with ExitStack() as stack:
-        stopping = stack.enter_context(stop_on_signal())
-        stack.enter_context(serve(health, port, host))
-        acts_as: list[User] = [*roles]
-        if options is not None:
-            acts_as.append(user)
-        if files is not None:
-            acts_as.append("operator")
+    acts_as: list[User] = [*roles]
+    if options is not None:
+        acts_as.append(user)
+    if files is not None:
+        acts_as.append("operator")
+    if alerting:
+        extra_roles |= alerting.parts(health, name)
+        acts_as.append("alerts")
+    with stop_on_signal() as stopping, serve(health, port, host):
         if await_rights(kafka, acts_as, health, stopping):
             Worker(kafka, registry, roles, health, name=name, start=start, extra_roles=extra_roles).run(stopping)
 

@@ -11,7 +11,7 @@ from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.schemas.signing import key_bytes
+from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
 
 DOLLARS = frozenset("USD USDT USDC FDUSD BUSD TUSD DAI".split())
 QUOTES = DOLLARS | frozenset("EUR GBP JPY CHF AUD CAD BTC ETH BNB".split())
@@ -133,6 +133,8 @@ def _command_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             key_bytes(key)
         except ValueError as error:
             yield f"operators.{name}", str(error)
+    if book.operators and all(key.lstrip().startswith(CONFIRM_ONLY) for key in book.operators.values()):
+        yield "operators", "all keys are confirm-only, so nobody could pause, kill or change the book; add your own"
     for name, most in book.risk.may_rise_to.items():
         limit = getattr(book.risk, name, None)
         if not isinstance(limit, (int, float)) or most < limit:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Literal
-
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.notices import Severity
 from quorum.schemas.fields import Blob, Count, Label, Name, Note, Text, TimeOrZero
 
 
 class AlertRaised(Event, frozen=True, kw_only=True):
     """Something needs an operator's attention."""
 
-    severity: Literal["info", "warning", "critical"]
+    severity: Severity
     text: Text
     refuses: Label = ""
     """Id of the operator's command that was refused; `text` says why."""

@@ -22,17 +22,21 @@ GROUPS: dict[Role, tuple[str, ...]] = {
     "gateway": ("gateway",),
     "executor": ("executor", "executor-inputs"),
     "archiver": ("archiver",),
+    "alerts": ("alerts",),
     "bars": ("bars-positions",),
     "sentiment": ("sentiment-positions", "sentiment-comprehend"),
     "venue": ("execute-orders-",),
     "operator": ("operator",),
 }
 """Consumer groups by role. A name that ends with a hyphen is a prefix, here and below."""
+WATCHED_GROUPS = ("gateway", "executor", "archiver")
+"""Groups that the alerts worker describes, to notice that their last member is gone."""
 TRANSACTIONS: dict[Role, tuple[str, ...]] = {
     "sequencer": ("sequencer-",),
     "gateway": ("model-calls-",),
     "executor": ("executor-",),
     "venue": ("execute-orders-",),
+    "alerts": ("alerts-",),
 }
 
 
@@ -70,6 +74,7 @@ def rights_of(role: Role) -> list[Right]:
         *map(Right.to_write, written_by(role)),
         *(Right(GROUP, name, AclOperation.READ) for name in GROUPS.get(role, ())),
         *(Right(GROUP, name, AclOperation.DESCRIBE) for name in SHARED_GROUPS),
+        *(Right(GROUP, name, AclOperation.DESCRIBE) for name in WATCHED_GROUPS if role == "alerts"),
         *(Right(TRANSACTION, name, AclOperation.WRITE) for name in TRANSACTIONS.get(role, ())),
     ]
 

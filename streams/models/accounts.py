@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from queue import Empty, SimpleQueue
-from typing import Literal, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from quorum.connectors.models import close_clients
 from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget, Hold
@@ -20,6 +20,7 @@ from quorum.connectors.voters import Voter
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallStarted, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import TOPICS
@@ -32,7 +33,6 @@ from quorum.streams.monitoring import metrics
 HISTORY_NS = NS_PER_DAY
 """How far back to read. It covers the current UTC day and every question that can still be open."""
 VERDICT_PARTITIONS = next(topic.partitions for topic in TOPICS if topic.name == VERDICTS)
-Severity = Literal["info", "warning", "critical"]
 T = TypeVar("T")
 SPAN_NS = {"hour": 60 * NS_PER_MIN, "day": NS_PER_DAY}
 ModelClients = Callable[[Book, Budget, Callable[[ModelCall], None], Callable[[], int]], Mapping[str, Voter]]

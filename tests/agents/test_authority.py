@@ -14,6 +14,8 @@ from quorum.agents.rules.seen import SeenEntries
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
+from quorum.schemas.book.parse import check_book
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import (
     BookChangeRequested,
     BookPaused,
@@ -21,6 +23,8 @@ from quorum.schemas.events.control import (
     BookRetirementRequested,
     Command,
     KillSwitchPulled,
+    TradeConfirmed,
+    TradeDeclined,
 )
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
@@ -131,6 +135,23 @@ def test_unsigned_requests_can_neither_change_nor_retire_the_book(make: Callable
     book = running()
     assert refusal(book, make()) == "it is not signed"
     assert [event for event in send(book, sign(make())) if isinstance(event, BookChangeRefused)] == []
+
+
+def test_a_confirm_only_key_answers_trades_and_nothing_else() -> None:
+    settings = make_book(operators={"bob": public(EVE), "ann": f"confirm-only {public(ANN)}"})
+    book = RunningBook(BOOK.name, settings)
+    for command in (pause(1), change("ann"), retirement(), make_input(BookResumed, 1, BOOK.name, operator="ann")):
+        assert refusal(book, sign(command)) == "the operator's key may only confirm and decline trades"
+    assert book.desk is not None
+    for n, kind in enumerate((TradeConfirmed, TradeDeclined)):
+        answer = make_input(kind, n + 2, BOOK.name, operator="ann", confirmation="c")
+        assert book.desk.authority.refuse(sign(answer, EVE)) is not None
+        assert book.desk.authority.refuse(sign(answer)) is None
+
+
+def test_a_book_needs_one_key_that_is_not_confirm_only() -> None:
+    with pytest.raises(BookError, match="all keys are confirm-only"):
+        check_book(replace(BOOK, operators={"ann": f"confirm-only {public(ANN)}"}))
 
 
 def test_a_book_without_operators_obeys_everybody() -> None:

@@ -17,7 +17,7 @@ from quorum.streams.monitoring.health import NAMES_ENV
 from quorum.streams.monitoring.metrics import REGISTRY
 
 ROOT = Path(__file__).parents[2]
-WORKERS = frozenset(ROLES) | {"archiver"}
+WORKERS = frozenset(ROLES) | {"archiver", "alerts"}
 PINNED = re.compile(r"[a-z/]+:v?\d+(?:[.]\d+)+(?:-[a-z-]+)?@sha256:[0-9a-f]{64}")
 
 

@@ -100,7 +100,7 @@ NUMBERS = {
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         TradeApproved.closes_at
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
-        PositionPredicted.expires_at""",
+        PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """
         Sample.mean_pct Sample.others_mean_pct
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
@@ -161,7 +161,7 @@ MULTILINE = {
         ProcessingFailed.error
         InstructionPart.text TextPart.text""",
     2_000: """
-        LessonApproved.reason LessonDismissed.reason RulesChanged.reason
+        LessonApproved.reason LessonDismissed.reason RulesChanged.reason NoticeQueued.text
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
@@ -175,6 +175,7 @@ MULTILINE = {
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
 MAY_BE_EMPTY = """
+    NoticeQueued.text NoticeQueued.incident
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency
     Checked.limit Checked.limit_value Checked.value Checked.reason

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Sequence
+from importlib import import_module
 
 import msgspec
 import pytest
@@ -239,6 +240,7 @@ def test_a_clock_entry_advances_the_desk_position(book: Book) -> None:
 def test_the_manual_documents_exactly_the_exported_metrics() -> None:
     text = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
     explained = set(re.findall(r"^\| `(quorum_[a-z_]+)`", text, re.MULTILINE))
+    import_module("quorum.streams.alerts.courier")  # defines its own
     assert explained == {
         f"{metric.name}_total" if metric.type == "counter" else metric.name for metric in metrics.REGISTRY.collect()
     }

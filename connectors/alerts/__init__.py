@@ -1,0 +1,1 @@
+"""How alerts reach people: the routes file, the wording of a message, and the channels."""

@@ -1,0 +1,81 @@
+"""The wording of an alert. Its text may quote a feed, a model or a venue, so it is made harmless first."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.notices import NoticeKind, NoticeQueued
+
+MAX_TEXT_CHARS = 700
+"""Leaves room for a link within Discord's 2,000 characters. The topic `alerts` has the full text."""
+REPEAT = "Sent again: an earlier attempt may have reached you."
+KINDS: dict[NoticeKind, tuple[str, str]] = {
+    "loss": ("a loss limit is reached", "runbook/loss"),
+    "stopped": ("the book has stopped", "runbook/stopped-book"),
+    "invariant": ("an invariant is violated", "runbook/broken-invariant"),
+    "stale-data": ("prices are stale", "runbook/stale-data"),
+    "budget": ("a budget is running out", "runbook/budget"),
+    "confirmation": ("a trade waits for you", "runbook/waiting-trade"),
+    "breaker": ("a breaker is open", "runbook/open-breaker"),
+    "rule": ("a rule has failed", "runbook/failed-rule"),
+    "model": ("a model provider fails", "runbook/model-outage"),
+    "worker": ("a worker is missing", "runbook/dead-worker"),
+    "venue": ("orders do not reach the venue", "runbook/no-venue"),
+    "broker": ("Kafka is unreachable", "runbook/no-kafka"),
+    "channel": ("alerts are not delivered", "alerts"),
+    "other": ("alert", ""),
+}
+"""Headline of each kind of alert, and the page in docs/ that says what to do."""
+_DEFUSED = (
+    (re.compile(r"(?<=\w):(?=/|\\)|(?<=\bmailto):|(?<=\btel):", re.IGNORECASE), "[:]"),
+    (re.compile(r"(?<=[\w-])[.\u3002\uff0e\uff61](?=[^\W\d_]{2})(?!yaml\b(?![.-]\w))"), "[.]"),
+    (re.compile(r"(?<=\d)[.](?=\d+[.]\d+[.]\d)"), "[.]"),
+    (re.compile(r"(?<![A-Za-z0-9])@(?=[\w&!])|@(?=everyone|here|channel)"), "[@]"),
+)
+"""What apps turn into links or mentions: schemes, host names, IP addresses and `@name`, but not `BTC/USD@binance`."""
+
+
+class Message(NamedTuple):
+    """An alert in plain text. Only `link` may be shown as a link."""
+
+    notice: NoticeQueued
+    title: str
+    body: str
+    link: str = ""
+
+    @property
+    def plain(self) -> str:
+        """The body and the link."""
+        return f"{self.body}\nConfirm or decline: {self.link}" if self.link else self.body
+
+
+def message_of(notice: NoticeQueued, now: int, link: str = "", *, is_repeat: bool = False) -> Message:
+    """Return the message for a notice that is sent at `now`. A trade that has lapsed by then gets no link."""
+    headline, page = KINDS[notice.kind]
+    label = "resolved" if notice.resolves else notice.severity
+    lines = [defused(notice.text), f"Time: {_clock(notice.occurred_at)}"]
+    if 0 < notice.expires_at <= now:
+        headline, link = "a trade waited for you", ""
+        lines.append(f"It lapsed at {_clock(notice.expires_at)}, unless someone answered before.")
+    elif notice.expires_at:
+        lines.append(f"It lapses at {_clock(notice.expires_at)}.")
+    if page and not notice.resolves:
+        lines.append(f"What to do: docs/{page}.md")
+    if is_repeat:
+        lines.append(REPEAT)
+    return Message(notice, f"[{label}] {defused(notice.book)[:64] or 'Quorum'}: {headline}", "\n".join(lines), link)
+
+
+def defused(text: str) -> str:
+    """Return a text on one line, without invisible characters, and with nothing that becomes a link or a mention."""
+    line = "".join(each for each in " ".join(text.split()) if each.isprintable())
+    for pattern, replacement in _DEFUSED:
+        line = pattern.sub(replacement, line)
+    return line if len(line) <= MAX_TEXT_CHARS else f"{line[: MAX_TEXT_CHARS - 1]}…"
+
+
+def _clock(at: int) -> str:
+    return f"{datetime.fromtimestamp(at // NS_PER_S, UTC):%Y-%m-%d %H:%M:%S} UTC"

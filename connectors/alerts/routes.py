@@ -1,0 +1,194 @@
+"""The routes file: channels, which alerts go to each, and quiet hours.
+
+The file names environment variables and never contains a secret. Only variables that begin with `QUORUM_ALERT_` can be
+named, and the file cannot choose the host that a secret is sent to.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from pathlib import Path
+from typing import Annotated, Literal, get_args
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import msgspec
+from msgspec import Meta
+
+from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.keys import origin_of
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.settings import Section
+from quorum.schemas.errors import QuorumError, SecretError
+from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
+from quorum.schemas.fields import MAX_ITEMS
+
+Variable = Annotated[str, Meta(pattern=r"^QUORUM_ALERT_[A-Z0-9_]{1,100}\Z")]
+ChannelName = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,39}\Z")]
+Address = Annotated[str, Meta(pattern=r"^[\w.+-]+@[\w.-]+\Z")]
+_SPAN = re.compile(r"((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0-3]):[0-5]\d)")
+_RANK = {severity: rank for rank, severity in enumerate(get_args(Severity))}
+
+
+class ChannelSettings(Section, frozen=True, kw_only=True, tag_field="kind"):
+    """A place where people read alerts."""
+
+
+class Email(ChannelSettings, frozen=True, kw_only=True, tag="email"):
+    """E-mail through the server `smtp://USER:PASSWORD@HOST:PORT` (STARTTLS) or `smtps://...`."""
+
+    url_env: Variable
+    sender: Address
+    to: Annotated[tuple[Address, ...], Meta(min_length=1)]
+
+
+class Slack(ChannelSettings, frozen=True, kw_only=True, tag="slack"):
+    """An incoming webhook of Slack."""
+
+    url_env: Variable
+
+
+class Discord(ChannelSettings, frozen=True, kw_only=True, tag="discord"):
+    """A webhook of a Discord channel."""
+
+    url_env: Variable
+
+
+class Telegram(ChannelSettings, frozen=True, kw_only=True, tag="telegram"):
+    """A chat that a Telegram bot writes to."""
+
+    token_env: Variable
+    chat: int | str
+
+
+class PagerDuty(ChannelSettings, frozen=True, kw_only=True, tag="pagerduty"):
+    """A service with an Events API v2 integration."""
+
+    key_env: Variable
+    region: Literal["us", "eu"] = "us"
+
+
+class Sns(ChannelSettings, frozen=True, kw_only=True, tag="sns"):
+    """A topic of Amazon SNS, standard or FIFO. Credentials come from AWS's own chain."""
+
+    topic: Annotated[str, Meta(pattern=r"^arn:aws[a-z-]*:sns:[a-z0-9-]+:\d{12}:[\w-]+([.]fifo)?\Z")]
+
+
+class Webhook(ChannelSettings, frozen=True, kw_only=True, tag="webhook"):
+    """Any server that accepts JSON. With a secret, requests are signed like those to a webhook feed."""
+
+    url_env: Variable
+    secret_env: Variable | None = None
+
+
+AnyChannel = Email | Slack | Discord | Telegram | PagerDuty | Sns | Webhook
+
+
+class QuietHours(Section, frozen=True, kw_only=True):
+    """A daily span of local time, such as `22:00-07:00`."""
+
+    between: str
+    zone: str
+
+    def __post_init__(self) -> None:
+        """Reject an invalid span or zone."""
+        span = _SPAN.fullmatch(self.between)
+        if span is None or span[1] == span[2]:
+            raise ValueError("`between` must be two different times, as in 22:00-07:00")
+        try:
+            ZoneInfo(self.zone)
+        except (ZoneInfoNotFoundError, ValueError, OSError):
+            raise ValueError(f"{self.zone!r} is not a time zone; write it like Europe/Berlin") from None
+
+    def include(self, now: int) -> bool:
+        """Return whether the zone's wall clock is within the span at `now`, in ns."""
+        start, end = self.between.split("-")
+        local = f"{datetime.fromtimestamp(now // NS_PER_S, ZoneInfo(self.zone)):%H:%M}"
+        return start <= local < end if start < end else not end <= local < start
+
+
+class Route(Section, frozen=True, kw_only=True):
+    """Sends the alerts that match all of its filters to its channels."""
+
+    to: Annotated[tuple[str, ...], Meta(min_length=1)]
+    min_severity: Severity = "warning"
+    kinds: tuple[NoticeKind, ...] = ()
+    books: tuple[str, ...] = ()
+    """Alerts about the whole cluster match every list of books."""
+    quiet: QuietHours | None = None
+
+    def matches(self, notice: NoticeQueued) -> bool:
+        """Return whether a notice passes the filters."""
+        return (
+            _RANK[notice.severity] >= _RANK[self.min_severity]
+            and (not self.kinds or notice.kind in self.kinds)
+            and (not self.books or not notice.book or notice.book in self.books)
+        )
+
+
+class LinkSettings(Section, frozen=True, kw_only=True):
+    """Links through which a waiting trade is confirmed or declined."""
+
+    url: str
+    """Address at which phones reach the server below, through a proxy that adds TLS."""
+    channels: Annotated[tuple[str, ...], Meta(min_length=1)]
+    """Channels whose readers may answer trades. Others get no link."""
+    secret_env: Variable = "QUORUM_ALERT_LINK_SECRET"  # noqa: S105 - the variable's name
+    operator: Annotated[str, Meta(pattern=r"^[\w.-]{1,64}\Z")] = "phone"
+    host: str = "127.0.0.1"
+    port: Annotated[int, Meta(ge=1, le=65_535)] = 8_095
+
+    def __post_init__(self) -> None:
+        """Reject an address over which a link could be overheard."""
+        try:
+            is_private = origin_of(self.url).is_private
+        except SecretError:
+            is_private = False
+        if not is_private or not re.fullmatch(r"https?://[\w.:/-]+", self.url):
+            raise ValueError("`url` must have the form https://HOST or https://HOST/PATH")
+
+
+class Routes(Section, frozen=True, kw_only=True):
+    """The contents of a routes file."""
+
+    channels: Annotated[dict[ChannelName, AnyChannel], Meta(min_length=1, max_length=MAX_ITEMS)]
+    routes: Annotated[tuple[Route, ...], Meta(min_length=1)]
+    links: LinkSettings | None = None
+    heartbeat_env: Variable | None = None
+    """Variable with an address that is requested every minute while alerts work."""
+    loss_pct: Annotated[float, Meta(gt=0, le=100)] = 5.0
+    grace_s: Annotated[int, Meta(ge=1, le=3_600)] = 30
+    """Time for which a condition must hold before it is reported, and be gone before it is resolved."""
+
+    def __post_init__(self) -> None:
+        """Reject unknown channels, and channels that would never get an alert."""
+        routed = [name for route in self.routes for name in route.to]
+        for name in (*routed, *(self.links.channels if self.links else ())):
+            if name not in self.channels:
+                raise ValueError(f"there is no channel {name!r}; the channels are {', '.join(self.channels)}")
+        for name in self.channels:
+            if name not in routed:
+                raise ValueError(f"no route leads to channel {name}; add one, or remove the channel")
+
+    def channels_for(self, notice: NoticeQueued) -> tuple[str, ...]:
+        """Return the channels that must receive a notice, each once."""
+        return tuple(dict.fromkeys(name for route in self.routes if route.matches(notice) for name in route.to))
+
+    def holds(self, notice: NoticeQueued, channel: str, now: int) -> bool:
+        """Return whether a notice must wait: it is not critical, and each of its routes to the channel is quiet."""
+        hours = [route.quiet for route in self.routes if channel in route.to and route.matches(notice)]
+        return notice.severity != "critical" and bool(hours) and all(each and each.include(now) for each in hours)
+
+
+def load_routes(path: Path) -> Routes:
+    """Read a routes file. Raises QuorumError with the file, the setting and the reason."""
+    try:
+        return msgspec.convert(read_yaml(path), Routes)
+    except OSError as error:
+        raise QuorumError(f"{path}: cannot be read: {error.strerror or error}") from None
+    except (UnfitFileError, msgspec.ValidationError) as error:
+        reason = re.sub(r"Expected `str` matching regex '\^QUORUM_ALERT_\S+", _NOT_A_VARIABLE, str(error))
+        raise QuorumError(f"{path}: {reason.replace('`$.', '`')}; see docs/alerts.md") from None
+
+
+_NOT_A_VARIABLE = "Expected the name of a variable that begins with QUORUM_ALERT_, not the secret itself"

@@ -1,0 +1,123 @@
+"""Sends bytes over HTTP, SMTP and SNS: one attempt, bounded in time. Errors never contain an address or a secret."""
+
+from __future__ import annotations
+
+import smtplib
+import ssl
+import time
+from collections.abc import Mapping
+from email.message import EmailMessage
+from http.client import HTTPException
+from logging import getLogger
+from typing import Any
+from urllib.error import HTTPError, URLError
+from urllib.parse import unquote, urlsplit
+from urllib.request import HTTPRedirectHandler, Request, build_opener
+
+from quorum.connectors.feeds.http import retry_delay_s
+from quorum.connectors.keys import Origin, origin_of, secret_in
+from quorum.connectors.models import aws
+from quorum.schemas.errors import QuorumError, SecretError
+
+TIMEOUT_S = 10.0
+log = getLogger("quorum.alerts")
+
+
+class DeliveryError(QuorumError):
+    """A channel did not confirm a message. It may have received it all the same."""
+
+    def __init__(self, reason: str, retry_after_s: float = 0.0) -> None:
+        super().__init__(reason)
+        self.retry_after_s = retry_after_s
+
+
+class _NoRedirect(HTTPRedirectHandler):
+    def redirect_request(self, *_: object) -> None:
+        """Follow no redirect: urllib would drop the message, and report the other page's success."""
+
+
+def url_in(variable: str) -> str:
+    """Return the address in a variable. Raises SecretError if it is missing, invalid, or would be sent in the clear."""
+    url = secret_in(variable)
+    try:
+        origin = origin_of(url)
+    except SecretError as error:
+        raise SecretError(f"{variable}: {error}") from None
+    if not origin.is_private or not origin.scheme.startswith("http"):
+        raise SecretError(f"{variable} must contain an address that begins with https://")
+    return url
+
+
+def request(url: str, body: bytes | None = None, headers: Mapping[str, str] | None = None) -> None:
+    """POST JSON, or GET if there is no body. Raises DeliveryError unless the status is 2xx."""
+    usual = {"Content-Type": "application/json", "User-Agent": "quorum"}  # Discord refuses urllib's own name
+    try:
+        build_opener(_NoRedirect).open(Request(url, body, {**usual, **(headers or {})}), timeout=TIMEOUT_S).close()  # noqa: S310 - see `url_in`
+    except HTTPError as error:
+        with error:
+            wait_s = retry_delay_s({"Retry-After": error.headers.get("Retry-After", "")}, time.time_ns())
+        raise DeliveryError(f"the server answered with status {error.code}", wait_s) from None
+    except (OSError, HTTPException) as error:
+        raise _broken(error.reason if isinstance(error, URLError) else error) from None
+
+
+class MailServer:
+    """An SMTP server. Unless it is on this machine, it must offer TLS with a valid certificate."""
+
+    def __init__(self, variable: str) -> None:
+        """Raises SecretError unless the variable contains the server's address."""
+        try:
+            self._url = url = urlsplit(secret_in(variable))
+            self._host, self._port = url.hostname or "", url.port or {"smtp": 587, "smtps": 465}[url.scheme]
+        except (ValueError, KeyError):
+            self._host = ""
+        if not self._host or url.scheme not in ("smtp", "smtps"):
+            raise SecretError(f"{variable} must have the form smtp://USER:PASSWORD@HOST:PORT, or smtps://...")
+
+    def send(self, mail: EmailMessage) -> None:
+        """Hand a mail to the server. Raises DeliveryError unless it accepts it."""
+        url, tls = self._url, ssl.create_default_context()
+        try:
+            if url.scheme == "smtps":
+                server: smtplib.SMTP = smtplib.SMTP_SSL(self._host, self._port, timeout=TIMEOUT_S, context=tls)
+            else:
+                server = smtplib.SMTP(self._host, self._port, timeout=TIMEOUT_S)
+            with server:
+                if url.scheme == "smtp" and not Origin("smtp", self._host, self._port).is_private:
+                    server.starttls(context=tls)
+                if url.username:
+                    server.login(unquote(url.username), unquote(url.password or ""))
+                refused = server.send_message(mail)
+        except smtplib.SMTPResponseException as error:
+            raise DeliveryError(f"the mail server answered with code {error.smtp_code}") from None
+        except smtplib.SMTPNotSupportedError:
+            raise DeliveryError("the mail server offers no STARTTLS, or no login") from None
+        except smtplib.SMTPRecipientsRefused:
+            raise DeliveryError("the mail server refused all recipients") from None
+        except (OSError, UnicodeError) as error:
+            raise _broken(error) from None
+        if refused:  # a retry would send it to the others again
+            log.warning("the mail server refused %s", ", ".join(refused))
+
+
+class SnsTopic:
+    """A topic of Amazon SNS."""
+
+    def __init__(self, arn: str) -> None:
+        """Raises QuorumError if AWS's credentials are missing."""
+        self._arn, self._client = arn, aws.client("sns", "SNS", TIMEOUT_S, region=arn.split(":")[3])
+
+    def publish(self, **fields: Any) -> None:  # noqa: ANN401 - the SDK's own
+        """Publish a message. Raises DeliveryError unless SNS accepts it."""
+        from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415 - an optional dependency
+
+        try:
+            self._client.publish(TopicArn=self._arn, **fields)
+        except ClientError as error:
+            raise DeliveryError(f"SNS answered {error.response.get('Error', {}).get('Code')}") from None
+        except BotoCoreError as error:
+            raise _broken(error) from None
+
+
+def _broken(error: object) -> DeliveryError:
+    return DeliveryError(f"the connection failed: {getattr(error, 'strerror', None) or type(error).__name__}")

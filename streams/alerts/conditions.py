@@ -1,0 +1,169 @@
+"""Finds the problems for which nobody emits an event: missing workers, stale prices, and losses without a breaker."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from decimal import Decimal
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.agents.calendar import calendars
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
+from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
+from quorum.streams.alerts.outbox import Outbox, notice_of
+from quorum.streams.kafka.reading import UNREADABLE
+from quorum.streams.ops.bookview import OLD_NS, BookView
+from quorum.streams.ops.overview import Overview
+
+LOSS_WINDOW_NS = NS_PER_DAY + NS_PER_MIN
+"""A day, and a margin so that yesterday's mark at the same hour counts."""
+_PRICES = frozenset(kind.__name__ for kind in MARKET_EVENTS)
+
+
+class Problem(NamedTuple):
+    """A condition that holds now. `incident` names it for as long as it lasts."""
+
+    incident: str
+    kind: NoticeKind
+    severity: Severity
+    text: str
+    book: str = ""
+
+
+class _Entry(msgspec.Struct, gc=False):
+    """The few fields of a journal entry that are needed here."""
+
+    type: str
+    book: str
+    key: str
+    occurred_at: int
+
+
+class _Mark(NamedTuple):
+    at: int
+    equity: Decimal
+    profit: Decimal
+
+
+_entries = msgspec.json.Decoder(_Entry).decode_lines
+
+
+class Conditions:
+    """What the topics show about the books."""
+
+    def __init__(self, loss_pct: float) -> None:
+        self._loss_pct, self._overview = loss_pct, Overview()
+        self._priced_at: dict[tuple[str, str], int] = {}
+        self._expected_since: dict[tuple[str, str], int] = {}
+        self._marks: dict[str, deque[_Mark]] = defaultdict(deque)
+
+    def on_journal(self, frame: bytes, written_at: int) -> None:
+        """Note the prices in a journal record, and that its sequencer was alive at `written_at`."""
+        try:
+            entries = _entries(frame)
+        except UNREADABLE:
+            return
+        self._priced_at.update(((each.book, each.key), each.occurred_at) for each in entries if each.type in _PRICES)
+        self._overview.at_end_of_journal({each.book: 0 for each in entries}, written_at)
+
+    def on_event(self, event: Event) -> None:
+        """Note a book's settings, progress, executor or equity."""
+        if isinstance(event, BookChanged | JournalProcessed | ExecutorReported):
+            self._overview.apply(event)
+        elif isinstance(event, EquityMarked):
+            marks = self._marks[event.book]
+            if not marks or event.observed_at > marks[-1].at:
+                marks.append(
+                    _Mark(event.observed_at, event.equity, event.realised_pnl + event.unrealised_pnl - event.fees)
+                )
+            while marks[0].at < marks[-1].at - LOSS_WINDOW_NS:
+                marks.popleft()
+
+    def problems(self, books: Iterable[Book], incidents: Mapping[str, NoticeQueued], now: int) -> Iterator[Problem]:
+        """Yield what is wrong at `now`. `incidents` are open: they last until there is proof that they have ended."""
+        for book in books:
+            view = self._overview.books.get(book.name) or BookView(book=book.name)
+            stops = [each for each in incidents.values() if each.kind == "stopped" and each.book == book.name]
+            for stop in (each for each in stops if view.entry_at <= each.observed_at):
+                yield Problem(stop.incident, stop.kind, stop.severity, stop.text, book.name)
+            yield from _missing_workers(view, now, is_stopped=bool(stops))
+            yield from self._loss(book, view)
+            for problem in self._stale_prices(book, incidents, now):
+                if problem.incident in incidents or now - view.journal_at <= OLD_NS:  # else: no sequencer
+                    yield problem
+
+    def _loss(self, book: Book, view: BookView) -> Iterator[Problem]:
+        """Measure the fall in profit, so that a withdrawal is no loss. Skip a book whose own breaker reports it."""
+        marks, limit = list(self._marks[book.name]), book.breakers.max_rolling_loss_pct
+        if not marks or (limit and limit <= self._loss_pct):
+            return
+        last = marks[-1]
+        if view.begun_at >= last.at - LOSS_WINDOW_NS:
+            marks.append(_Mark(view.begun_at, book.cash, Decimal(0)))
+        lost_pct = max(
+            (100 * (each.profit - last.profit) / each.equity for each in marks if each.equity > 0), default=0
+        )
+        if lost_pct >= self._loss_pct:
+            text = (
+                f"the book has lost {lost_pct:.1f} % within 24 hours; its equity is {last.equity:,.2f} {book.currency}"
+            )
+            yield Problem(f"{book.name}/loss", "loss", "critical", text, book.name)
+
+    def _stale_prices(self, book: Book, incidents: Collection[str], now: int) -> Iterator[Problem]:
+        limit_s = max(book.risk.max_price_age_s, 2 * book.features.bar_s)
+        for instrument, calendar in zip(book.instruments, calendars(book), strict=True):
+            place, incident = (book.name, instrument.id), f"{book.name}/stale/{instrument.id}"[:255]
+            if (calendar and not calendar.closes_at(now)) or (
+                instrument.expiry and not book.is_current(instrument, now)
+            ):
+                self._expected_since[place] = now
+                continue
+            since = self._expected_since.setdefault(place, 0 if incident in incidents else now)
+            if now - max(since, self._priced_at.get(place, 0)) > limit_s * NS_PER_S:
+                text = (
+                    f"the book has had no fresh price of {instrument.id} for over {limit_s} s, and opens nothing in it"
+                )
+                yield Problem(incident, "stale-data", "warning", text, book.name)
+
+
+def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[Problem]:
+    book = view.book
+    if now - view.journal_at > OLD_NS:
+        text = "no sequencer writes the book's journal, so nothing is decided and commands wait"
+        yield Problem(f"{book}/sequencer", "worker", "critical", text, book)
+    elif view.journal_at - view.entry_at > OLD_NS and not is_stopped:
+        text = "the book's desk is missing or behind the journal, so exits and commands are late"
+        yield Problem(f"{book}/desk", "worker", "critical", text, book)
+    if problems := "; ".join(view.venue_problems(now)):
+        yield Problem(f"{book}/venue", "venue", "critical", problems, book)
+
+
+class Incidents:
+    """Opens an incident once its problem has lasted for the grace time, and resolves it once it was gone as long."""
+
+    def __init__(self, outbox: Outbox, grace_s: int) -> None:
+        self._outbox, self._grace_ns = outbox, grace_s * NS_PER_S
+        self._changed_at: dict[str, int] = {}
+
+    def update(self, problems: Iterable[Problem], now: int) -> None:
+        """Compare all current problems with the open incidents. Those of breakers end with `BreakerReset` instead."""
+        found = {problem.incident: problem for problem in problems}
+        known = {name for name in self._outbox.open_incidents() if "/breaker/" not in name}
+        self._changed_at = {name: self._changed_at.get(name, now) for name in sorted(found.keys() ^ known)}
+        for name, since in self._changed_at.items():
+            if now - since < self._grace_ns:
+                continue
+            if name in found:
+                _, kind, severity, text, book = found[name]
+                notice = notice_of(f"{name}/{since}", kind, severity, text, at=since, book=book, incident=name)
+                self._outbox.add(notice, now)
+            else:
+                self._outbox.resolve(name, since)
+        self._changed_at = {name: since for name, since in self._changed_at.items() if now - since < self._grace_ns}

@@ -1,0 +1,120 @@
+"""Delivers the outbox. Each channel has its own thread, so one that hangs or fails delays no other."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from logging import getLogger
+from typing import NamedTuple
+
+from prometheus_client import Counter as Total
+from prometheus_client import Gauge
+
+from quorum.connectors.alerts.channels import Channel
+from quorum.connectors.alerts.message import message_of
+from quorum.connectors.alerts.routes import Routes
+from quorum.connectors.alerts.transports import DeliveryError
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.notices import NoticeQueued
+from quorum.streams.alerts.outbox import Outbox
+from quorum.streams.monitoring.metrics import REGISTRY
+
+IDLE_S = 0.25
+LONGEST_PAUSE_S = 60
+END_S = 15.0
+"""Seconds to wait for sends that are under way, so that a clean stop repeats nothing."""
+ATTEMPTS = Total("quorum_alert_deliveries", "Attempts to deliver an alert.", ["channel", "outcome"], registry=REGISTRY)
+PENDING = Gauge("quorum_alerts_pending", "Alerts that a channel lacks.", ["channel"], registry=REGISTRY)
+log = getLogger("quorum.alerts")
+
+
+class Dispatch(NamedTuple):
+    """The routes, and what is needed to follow them."""
+
+    routes: Routes
+    channels: Mapping[str, Channel]
+    link: Callable[[NoticeQueued, str], str] = lambda _notice, _channel: ""
+    """Returns the link that answers a waiting trade through a channel, or an empty string."""
+    heartbeat_url: str = ""
+
+
+class Courier:
+    """Delivers to one channel, and retries until it accepts."""
+
+    def __init__(self, name: str, dispatch: Dispatch, outbox: Outbox, clock: Callable[[], int] = time.time_ns) -> None:
+        self.name, self._dispatch, self._outbox, self._clock = name, dispatch, outbox, clock
+        self.failure = ""
+        """Why the last attempt failed; empty if it succeeded."""
+        self.crash: BaseException | None = None
+        """What ended `run`, such as a record that could not be written."""
+        self._failures: Counter[str] = Counter()
+        """Failed attempts since the last success, by notice."""
+        self._pause_s, self._resume_at = 0.0, 0
+
+    def run(self, stopping: threading.Event) -> None:
+        """Deliver until `stopping` is set."""
+        try:
+            while not stopping.is_set():
+                if not self.step():
+                    stopping.wait(IDLE_S)
+        except BaseException as error:  # noqa: BLE001 - raised again by the thread that owns the outbox
+            self.crash = error
+
+    def step(self) -> bool:
+        """Try to deliver the most urgent notice that is due. Return whether there was one."""
+        now = self._clock()
+        notice = self._next(now) if now >= self._resume_at else None
+        if notice is None:
+            return False
+        is_repeat = self._outbox.was_started(notice, self.name)
+        message = message_of(notice, now, self._dispatch.link(notice, self.name), is_repeat=is_repeat)
+        self._outbox.mark(notice, self.name, "started", now)
+        try:
+            self._dispatch.channels[self.name](message)
+        except DeliveryError as error:
+            self._failed(notice, error)
+        except Exception as error:  # noqa: BLE001 - a bug in one channel must not end the others
+            self._failed(notice, DeliveryError(f"unexpected {type(error).__name__}"))
+        else:
+            self._outbox.mark(notice, self.name, "delivered", self._clock())
+            self._failures.clear()
+            self.failure, self._pause_s = "", 0.0
+            ATTEMPTS.labels(self.name, "delivered").inc()
+            log.info("alert delivered", extra={"channel": self.name, "event": notice.id, "kind": notice.kind})
+        return True
+
+    def _next(self, now: int) -> NoticeQueued | None:
+        """Return the next notice to send. One that keeps failing goes last, and an incident's notices stay in order."""
+        first: dict[str, NoticeQueued] = {}
+        for notice in self._outbox.pending(self.name):
+            first.setdefault(notice.incident or notice.id, notice)
+        due = (each for each in first.values() if not self._dispatch.routes.holds(each, self.name, now))
+        return min(due, key=lambda each: (self._failures[each.id], each.severity != "critical"), default=None)
+
+    def _failed(self, notice: NoticeQueued, error: DeliveryError) -> None:
+        self._failures[notice.id] += 1
+        self.failure, self._pause_s = str(error), min(2 * self._pause_s or 1.0, LONGEST_PAUSE_S)
+        self._resume_at = self._clock() + int(max(self._pause_s, error.retry_after_s) * NS_PER_S)
+        ATTEMPTS.labels(self.name, "failed").inc()
+        log.warning(
+            "alert not delivered; retrying", extra={"channel": self.name, "event": notice.id, "error": str(error)}
+        )
+
+
+@contextmanager
+def delivering(dispatch: Dispatch, outbox: Outbox) -> Iterator[Sequence[Courier]]:
+    """Run a courier for each channel until the block ends."""
+    couriers, ended = [Courier(name, dispatch, outbox) for name in dispatch.channels], threading.Event()
+    threads = [threading.Thread(target=each.run, args=(ended,), name=each.name, daemon=True) for each in couriers]
+    for thread in threads:
+        thread.start()
+    try:
+        yield couriers
+    finally:
+        ended.set()
+        until = time.monotonic() + END_S
+        for thread in threads:
+            thread.join(max(0.0, until - time.monotonic()))

@@ -1,0 +1,136 @@
+"""The alerts that have been queued, and which channels still lack them.
+
+Every change is recorded before it takes effect, so another worker can rebuild the outbox from the records.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Literal
+
+from msgspec.structs import replace
+
+from quorum.connectors.alerts.routes import Routes
+from quorum.schemas.base import Event, derived_event, derived_id
+from quorum.schemas.events.notices import AlertsScanned, DeliveryChanged, NoticeKind, NoticeQueued, Severity
+from quorum.schemas.fields import MAX_NOTE_CHARS
+
+
+def notice_of(
+    origin: str,
+    kind: NoticeKind,
+    severity: Severity,
+    text: str,
+    *,
+    at: int,
+    book: str = "",
+    **fields: Any,  # noqa: ANN401 - those of the event
+) -> NoticeQueued:
+    """Return a notice. The same `origin` gives the same id, and an id is queued only once."""
+    fields |= {"kind": kind, "severity": severity, "text": text[:MAX_NOTE_CHARS]}
+    id = derived_id(origin, "notice", 0)
+    return NoticeQueued(id=id, key=id, occurred_at=at, observed_at=at, book=book, **fields)
+
+
+class Outbox:
+    """One thread adds and commits notices; any thread may deliver them."""
+
+    def __init__(
+        self, routes: Routes, record: Callable[[Sequence[Event]], None], history: Iterable[Event | None] = ()
+    ) -> None:
+        """`record` stores events atomically or raises; `history` is what it has stored so far."""
+        self._routes, self._record, self._lock = routes, record, threading.Lock()
+        self._recording = threading.Lock()
+        self.offsets: dict[str, int] = {}
+        """Next offset to scan, by `topic/partition`."""
+        self.latest: dict[str, NoticeQueued] = {}
+        """The newest notice of each incident."""
+        self._ids: set[str] = set()
+        self._added: list[NoticeQueued] = []
+        self._pending: dict[str, dict[str, NoticeQueued]] = defaultdict(dict)
+        self._started: set[tuple[str, str]] = set()
+        for event in history:
+            if isinstance(event, NoticeQueued):
+                self._note(event)
+            self._apply(event)
+
+    def open_incidents(self) -> dict[str, NoticeQueued]:
+        """Return the notice that began each incident which has not ended."""
+        return {name: notice for name, notice in self.latest.items() if not notice.resolves}
+
+    def add(self, notice: NoticeQueued, now: int) -> None:
+        """Queue a notice with the next commit, unless it was queued before or its incident is already open."""
+        last = self.latest.get(notice.incident)
+        if notice.id in self._ids or (last and (not last.resolves or 0 < notice.seq < last.seq)):
+            return  # a restarted desk sends its last events again
+        channels = self._routes.channels_for(notice)
+        self._stage(replace(notice, channels=channels, observed_at=max(now, notice.occurred_at)))
+
+    def resolve(self, incident: str, at: int, seq: int = 0) -> None:
+        """Queue the end of an open incident for those who were told of it. `seq` is the entry that ended it."""
+        began = self.latest.get(incident)
+        if began and not began.resolves and not 0 < seq < began.seq:
+            id, text = derived_id(began.id, "resolved", 0), f"This no longer applies: {began.text}"[:MAX_NOTE_CHARS]
+            self._stage(
+                replace(began, id=id, key=id, occurred_at=at, observed_at=at, seq=seq, text=text, resolves=True)
+            )
+
+    def commit(self, now: int, offsets: dict[str, int] | None = None) -> None:
+        """Record the added notices together with the offsets that they were read up to, and release them."""
+        events: list[Event] = [*self._added]
+        if offsets and offsets != self.offsets:
+            fields = {"key": "offsets", "offsets": dict(offsets)}
+            events.append(derived_event(AlertsScanned, "", "scanned", now, book="", at=now, **fields))
+        if events:
+            self._write(events)
+        self._added.clear()
+
+    def pending(self, channel: str) -> list[NoticeQueued]:
+        """Return the notices that a channel lacks, oldest first."""
+        with self._lock:
+            return list(self._pending[channel].values())
+
+    def unreachable(self) -> list[str]:
+        """Return the channels that lack notices, but are no longer in the routes file."""
+        with self._lock:
+            return [name for name, each in self._pending.items() if each and name not in self._routes.channels]
+
+    def was_started(self, notice: NoticeQueued, channel: str) -> bool:
+        """Return whether this or an earlier worker has tried to send a notice to a channel."""
+        return (notice.id, channel) in self._started
+
+    def mark(self, notice: NoticeQueued, channel: str, state: Literal["started", "delivered"], now: int) -> None:
+        """Record the state of a delivery. Raises if another worker has taken over, so call it before sending."""
+        key = f"{notice.id}/{channel}"
+        fields = {"key": key, "cause": notice.id, "channel": channel, "state": state}
+        self._write([derived_event(DeliveryChanged, key, state, now, book=notice.book, at=now, **fields)])
+
+    def _stage(self, notice: NoticeQueued) -> None:
+        self._note(notice)
+        self._added.append(notice)
+
+    def _note(self, notice: NoticeQueued) -> None:
+        self._ids.add(notice.id)
+        if notice.incident:
+            self.latest[notice.incident] = notice
+
+    def _write(self, events: Sequence[Event]) -> None:
+        with self._recording:
+            self._record(events)
+        with self._lock:
+            for event in events:
+                self._apply(event)
+
+    def _apply(self, event: Event | None) -> None:
+        if isinstance(event, NoticeQueued):
+            for channel in event.channels:
+                self._pending[channel][event.id] = event
+        elif isinstance(event, AlertsScanned):
+            self.offsets = event.offsets
+        elif isinstance(event, DeliveryChanged) and event.state == "started":
+            self._started.add((event.cause, event.channel))
+        elif isinstance(event, DeliveryChanged):
+            self._started.discard((event.cause, event.channel))
+            self._pending[event.channel].pop(event.cause, None)

@@ -1,0 +1,207 @@
+"""The role `alerts`: scan the topics, queue notices on `notices`, deliver them, and record each delivery.
+
+    alerts, risk-decisions ─▶ events.py ─────┐
+    journal, progress, ... ─▶ conditions.py ─┴▶ outbox.py ─▶ courier.py ─▶ channels
+
+Of several workers, the one that has the partition of `notices` does this, and its transactional id fences the one
+before. Every worker also watches Kafka itself, and reports an outage without it.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from logging import getLogger
+
+from confluent_kafka import OFFSET_END, Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import KafkaError as Code
+
+from quorum.connectors.alerts.transports import DeliveryError, request
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.notices import NoticeQueued, Severity
+from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem
+from quorum.streams.alerts.courier import PENDING, Courier, Dispatch, delivering
+from quorum.streams.alerts.events import report
+from quorum.streams.alerts.outbox import Outbox
+from quorum.streams.journal.registry import Registry
+from quorum.streams.kafka.admin import Cluster
+from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.membership import Membership
+from quorum.streams.kafka.permissions import WATCHED_GROUPS
+from quorum.streams.kafka.reading import read_back, read_own
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
+from quorum.streams.kafka.wire import BOOKS, EXECUTORS, JOURNAL, PROGRESS, headers_of
+from quorum.streams.monitoring.health import Health
+
+NOTICES, PORTFOLIO = TOPIC_OF[NoticeQueued], TOPIC_OF[EquityMarked]
+SCANNED = ("alerts", "risk-decisions")
+"""Topics whose events are reported. A new worker continues where the last one stopped."""
+FIRST_SCAN_NS = 60 * NS_PER_MIN
+"""How far the very first worker looks back."""
+POLL_S = 0.5
+CHECK_S = 2.0
+PROBE_S = 5.0
+HEARTBEAT_S = 60.0
+_LOOK_BACK_NS = {PORTFOLIO: LOSS_WINDOW_NS + 60 * NS_PER_MIN} | dict.fromkeys(SCANNED, FIRST_SCAN_NS)
+_READ = (*_LOOK_BACK_NS, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
+_PLACES = [(topic.name, n) for topic in TOPICS if topic.name in _READ for n in range(topic.partitions)]
+log = getLogger("quorum.alerts")
+
+
+def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -> Membership:
+    """Return the part that stands by, and delivers alerts while no other worker does."""
+    return Membership(kafka, "alerts", NOTICES, lambda _: Alerter(kafka, dispatch), health=health, worker=worker)
+
+
+class Alerter:
+    """Finds and delivers alerts, from the state on Kafka."""
+
+    def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
+        self._kafka, self._dispatch = kafka, dispatch
+        self._topics = {kafka.name(topic): topic for topic in _READ}
+        self._conditions = Conditions(dispatch.routes.loss_pct)
+        self._offsets: dict[str, int] = {}
+        self._unread: set[tuple[str, int]] = set(_PLACES)
+        """Partitions that have not yet been read to their end. Until then, no condition can be judged."""
+        self._staffed: set[str] = set()
+        self._beat_at = 0.0
+
+    def run(self, stopping: threading.Event) -> None:
+        """Work until `stopping` is set. Raises if Kafka fails or another worker has taken over."""
+        kafka, routes = self._kafka, self._dispatch.routes
+        self._producer = open_transactions(kafka, "alerts-0")
+        history = (read_own(message.value(), Event) for message in read_back(kafka, NOTICES, 0, 0))
+        outbox = Outbox(routes, self._record, history)
+        for name in outbox.unreachable():
+            log.warning("alerts wait for a channel that the routes no longer have", extra={"channel": name})
+        incidents, cluster, checked_at = Incidents(outbox, routes.grace_s), Cluster(kafka), 0.0
+        settings = kafka.consumer("watcher", enable_partition_eof=True) | {"auto.offset.reset": "earliest"}
+        with (
+            closing(Consumer(settings)) as consumer,
+            closing(Registry(kafka)) as registry,
+            delivering(self._dispatch, outbox) as couriers,
+        ):
+            registry.load()
+            consumer.assign(self._starts(consumer, outbox.offsets))
+            log.info("delivering alerts", extra={"channels": list(routes.channels)})
+            while not stopping.is_set():
+                for message in consumer.consume(10_000, POLL_S):
+                    self._on_record(message, outbox)
+                outbox.commit(time.time_ns(), self._offsets)
+                if not self._unread and time.monotonic() - checked_at >= CHECK_S:
+                    registry.refresh()
+                    now, known = time.time_ns(), outbox.open_incidents()
+                    problems = list(self._conditions.problems(registry.books, known, now))
+                    problems += [*self._missing_roles(cluster, known), *self._failing(couriers, outbox)]
+                    incidents.update(problems, now)
+                    self._beat(couriers)
+                    checked_at = time.monotonic()
+
+    def _starts(self, consumer: Consumer, saved: dict[str, int]) -> list[TopicPartition]:
+        """Return where to read each partition from. An offset beyond the end belongs to a topic that was deleted."""
+        name, now, bounds = self._kafka.name, time.time_ns(), bounds_of(self._kafka, _PLACES)
+        starts = {place: 0 if place[0] == BOOKS else high for place, (_, high) in bounds.items()}
+        recent = [
+            (topic, n, (now - _LOOK_BACK_NS[topic]) // NS_PER_MS) for topic, n in _PLACES if topic in _LOOK_BACK_NS
+        ]
+        queries = [TopicPartition(name(topic), n, at_ms) for topic, n, at_ms in recent]
+        for found in consumer.offsets_for_times(queries, TIMEOUT_S):
+            if found.offset != OFFSET_END:
+                starts[self._topics[found.topic], found.partition] = found.offset
+        for (topic, n), (_, high) in bounds.items():
+            if topic in SCANNED:
+                at = saved.get(f"{topic}/{n}", starts[topic, n])
+                starts[topic, n] = self._offsets[f"{topic}/{n}"] = at if at <= high else 0
+        return [TopicPartition(name(topic), n, at) for (topic, n), at in starts.items()]
+
+    def _on_record(self, message: Message, outbox: Outbox) -> None:
+        topic, partition = self._topics.get(message.topic() or "", ""), message.partition() or 0
+        if error := message.error():
+            if error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
+                raise KafkaException(error)
+            self._unread.discard((topic, partition))
+        elif topic == JOURNAL:
+            self._conditions.on_journal(message.value() or b"", message.timestamp()[1] * NS_PER_MS)
+        elif event := read_own(message.value(), Event):
+            if topic in SCANNED:
+                self._offsets[f"{topic}/{partition}"] = (message.offset() or 0) + 1
+                report(event, outbox, time.time_ns())
+            else:
+                self._conditions.on_event(event)
+
+    def _record(self, events: Sequence[Event]) -> None:
+        """Write events in one transaction. The broker refuses it once another worker has taken over."""
+        self._producer.begin_transaction()
+        for event in events:
+            self._producer.produce(self._kafka.name(NOTICES), encode(event), event.key, headers=headers_of(event))
+        self._producer.commit_transaction(TIMEOUT_S)
+
+    def _missing_roles(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
+        """Yield the roles whose consumer group had members and has none now."""
+        groups = cluster.admin.describe_consumer_groups(list(map(self._kafka.name, WATCHED_GROUPS)), request_timeout=10)
+        for role in WATCHED_GROUPS:
+            if groups[self._kafka.name(role)].result().members:
+                self._staffed.add(role)
+            elif role in self._staffed or f"role/{role}" in known:
+                severity: Severity = "warning" if role == "archiver" else "critical"
+                yield Problem(f"role/{role}", "worker", severity, f"the last {role} has stopped; start one")
+
+    def _failing(self, couriers: Sequence[Courier], outbox: Outbox) -> Iterator[Problem]:
+        """Yield the channels that fail, so that the others report them. Raise what has ended a courier."""
+        for courier in couriers:
+            if courier.crash:
+                raise courier.crash
+            PENDING.labels(courier.name).set(len(outbox.pending(courier.name)))
+            if courier.failure:
+                text = f"channel {courier.name} fails: {courier.failure}. Its alerts are kept, and sent when it works"
+                yield Problem(f"channel/{courier.name}", "channel", "critical", text)
+
+    def _beat(self, couriers: Sequence[Courier]) -> None:
+        """Tell the outside monitor that alerts work, unless every channel fails."""
+        url = self._dispatch.heartbeat_url
+        if url and time.monotonic() >= self._beat_at and not all(each.failure for each in couriers):
+            self._beat_at = time.monotonic() + HEARTBEAT_S
+            threading.Thread(target=_ping, args=(url,), name="heartbeat", daemon=True).start()
+
+
+def _ping(url: str) -> None:
+    try:
+        request(url)
+    except DeliveryError as error:
+        log.warning("heartbeat not delivered", extra={"error": str(error)})
+
+
+class Sentinel:
+    """Reports that Kafka is unreachable. Its outbox is in memory, so each process reports each outage."""
+
+    def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
+        self._kafka, self._dispatch = kafka, dispatch
+        self.reason = "Kafka has not answered yet"
+        """Why Kafka cannot be reached; empty if it can. Any thread may read it."""
+
+    def run(self, stopping: threading.Event) -> None:
+        """Probe the cluster until `stopping` is set."""
+        outbox = Outbox(self._dispatch.routes, lambda _: None)
+        incidents = Incidents(outbox, self._dispatch.routes.grace_s)
+        with delivering(self._dispatch, outbox):
+            while not stopping.is_set():
+                self.reason = self._probe()
+                text = f"{socket.gethostname()} cannot use Kafka, so nothing is decided: {self.reason}"
+                incidents.update([Problem("kafka", "broker", "critical", text)] if self.reason else [], time.time_ns())
+                outbox.commit(time.time_ns())
+                stopping.wait(PROBE_S)
+
+    def _probe(self) -> str:
+        try:
+            bounds_of(self._kafka, [(NOTICES, 0)], PROBE_S)
+        except KafkaError as error:
+            return str(error)
+        return ""

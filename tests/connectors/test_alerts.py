@@ -1,0 +1,265 @@
+"""The routes file, the wording of alerts, and what each channel sends."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64encode
+from collections.abc import Iterator
+from datetime import datetime
+from email import message_from_bytes, policy
+from pathlib import Path
+from typing import Any
+
+import boto3
+import msgspec
+import pytest
+import yaml
+
+from quorum.connectors.alerts import channels
+from quorum.connectors.alerts.message import KINDS, Message, defused, message_of
+from quorum.connectors.alerts.routes import AnyChannel, QuietHours, Routes, load_routes
+from quorum.connectors.alerts.transports import DeliveryError
+from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, sign
+from quorum.connectors.keys import Origin
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import QuorumError
+from quorum.streams.alerts.outbox import notice_of
+from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.connectors.receivers import HttpReceiver, SmtpReceiver, running
+
+NOW = 1_700_000_000 * NS_PER_S
+HOSTILE = "@everyone <!channel> <@U1> ``` [pay](https://evil.example) <a href='x'>&\r\nBcc: x@evil.example \u202e"
+LINK = "https://trades.example.com/answer?t=a.b"
+NOTICE = notice_of("one", "confirmation", "warning", HOSTILE, at=NOW, book="btc", expires_at=NOW + 60 * NS_PER_S)
+MESSAGE = message_of(NOTICE, NOW, LINK)
+URL = "QUORUM_ALERT_URL"
+HOOK: dict[str, Any] = {"kind": "webhook", "url_env": URL}
+
+
+@pytest.fixture
+def http(monkeypatch: pytest.MonkeyPatch) -> Iterator[HttpReceiver]:
+    with running(HttpReceiver()) as server:
+        monkeypatch.setenv(URL, f"{server.url}/s3cret")
+        monkeypatch.setenv("QUORUM_ALERT_KEY", "123:s3cret")
+        monkeypatch.setattr(channels, "TELEGRAM", server.url)
+        monkeypatch.setitem(channels.PAGERDUTY, "eu", server.url)
+        yield server
+
+
+def send(message: Message = MESSAGE, **settings: Any) -> None:
+    channels.open_channel(msgspec.convert(settings, AnyChannel))(message)
+
+
+def at(time: str) -> int:
+    return int(datetime.fromisoformat(f"{time}Z").timestamp()) * NS_PER_S
+
+
+def write(path: Path, **settings: Any) -> Path:
+    path.write_text(yaml.safe_dump({"channels": {"a": HOOK}, "routes": [{"to": ["a"]}]} | settings))
+    return path
+
+
+# Wording
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("https://evil.example/x", "https[:]//evil[.]example/x"),
+        ("www.evil.co evil\u3002com пример.рф", "www[.]evil[.]co evil[.]com пример[.]рф"),
+        ("evil.\u200bcom 10.0.0.1 tel:1 tg://x", "evil[.]com 10[.]0.0.1 tel[:]1 tg[:]//x"),
+        ("@everyone x@here @\u200bann <@&1>", "[@]everyone x[@]here [@]ann <[@]&1>"),
+        ("a\nConfirm or decline: b\x1b[2J", "a Confirm or decline: b[2J"),
+        ("buy 0.5 BTC/USD@binance at 1,200.25; see BOOK.yaml. Then go", ""),
+        ("x" * 701, "x" * 699 + "…"),
+    ],
+)
+def test_text_loses_its_links_and_mentions(text: str, shown: str) -> None:
+    assert defused(text) == (shown or text)
+
+
+def test_a_trade_that_has_lapsed_gets_no_link() -> None:
+    late = message_of(NOTICE, NOTICE.expires_at, LINK)
+    assert (late.title, late.link) == ("[warning] btc: a trade waited for you", "")
+    assert "It lapsed at 2023-11-14 22:14:20 UTC" in late.body
+
+
+def test_the_manual_explains_every_kind() -> None:
+    manual = (EXAMPLES.parent / "docs" / "alerts.md").read_text("utf-8")
+    assert [kind for kind in KINDS if f"| `{kind}` |" not in manual] == []
+
+
+# Channels
+
+
+def test_slack_gets_plain_text_and_only_our_link(http: HttpReceiver) -> None:
+    send(kind="slack", url_env=URL)
+    (body,) = http.bodies("/s3cret")
+    title, text, link = (block["text"] for block in body["blocks"])
+    assert (title["type"], text["type"], link["text"]) == ("plain_text", "plain_text", f"<{LINK}|Confirm or decline>")
+    assert "&lt;!channel&gt;" in text["text"]
+    assert not body["unfurl_links"]
+
+
+def test_discord_gets_one_code_block_and_no_mentions(http: HttpReceiver) -> None:
+    send(kind="discord", url_env=URL)
+    (body,) = http.bodies("/s3cret?wait=true")
+    assert body["allowed_mentions"] == {"parse": []}
+    assert body["content"].split("```")[::2] == ["", f"Confirm or decline: <{LINK}>"]
+
+
+def test_telegram_gets_escaped_html(http: HttpReceiver) -> None:
+    send(kind="telegram", token_env="QUORUM_ALERT_KEY", chat=-100)
+    (body,) = http.bodies("/bot123:s3cret/sendMessage")
+    assert (body["chat_id"], body["text"].count("<a "), body["text"].count("<")) == (-100, 1, 6)
+    assert body["link_preview_options"] == {"is_disabled": True}
+
+
+def test_pagerduty_triggers_and_resolves_one_incident(http: HttpReceiver) -> None:
+    for origin, resolves in (("a", False), ("b", True)):
+        notice = notice_of(origin, "loss", "critical", "x" * 2_000, at=NOW, incident="btc/loss", resolves=resolves)
+        send(message_of(notice, NOW), kind="pagerduty", key_env="QUORUM_ALERT_KEY", region="eu")
+    send(kind="pagerduty", key_env="QUORUM_ALERT_KEY", region="eu")
+    bodies = http.bodies("/v2/enqueue")
+    sent = [(each["event_action"], each["dedup_key"]) for each in bodies]
+    assert sent == [("trigger", "btc/loss"), ("resolve", "btc/loss"), ("trigger", NOTICE.id)]
+    assert len(bodies[0]["payload"]["summary"]) <= 1_024
+
+
+def test_a_webhook_is_signed_and_has_an_idempotency_key(http: HttpReceiver) -> None:
+    send(**HOOK, secret_env="QUORUM_ALERT_KEY")
+    (got,) = http.received
+    assert got.headers["Idempotency-Key"] == got.body["id"] == NOTICE.id
+    assert got.headers[SIGNATURE] == sign("123:s3cret", got.headers[TIMESTAMP], got.raw)
+
+
+@pytest.mark.parametrize(("status", "wait_s"), [(302, 0), (404, 0), (429, 7), (500, 0)])
+def test_a_refusal_or_redirect_is_a_failure_that_hides_the_address(
+    http: HttpReceiver, status: int, wait_s: int
+) -> None:
+    http.statuses["/s3cret"] = status
+    with pytest.raises(DeliveryError, match=f"^the server answered with status {status}$") as error:
+        send(**HOOK)
+    assert (error.value.retry_after_s, len(http.received)) == (wait_s, 1)
+
+
+def test_email_has_a_fixed_id_and_sends_its_password_only_over_tls(monkeypatch: pytest.MonkeyPatch) -> None:
+    settings = {"kind": "email", "url_env": URL, "sender": "quorum@example.com"}
+    with running(SmtpReceiver()) as server:
+        monkeypatch.setenv(URL, f"smtp://ann:p%40ss@127.0.0.1:{server.server_address[1]}")
+        send(MESSAGE, **settings, to=["ann@example.com", "nobody@example.com"])
+        assert b"AUTH PLAIN " + b64encode(b"\0ann\0p@ss") in server.commands
+        with pytest.raises(DeliveryError, match="refused all recipients"):
+            send(MESSAGE, **settings, to=["nobody@example.com"])
+        server.commands.clear()
+        monkeypatch.setattr(Origin, "is_private", False)
+        with pytest.raises(DeliveryError, match="offers no STARTTLS"):
+            send(MESSAGE, **settings, to=["ann@example.com"])
+        assert not [line for line in server.commands if line.startswith(b"AUTH")]
+    (mail,) = (message_from_bytes(each, policy=policy.default) for each in server.mails)
+    assert (mail["Message-ID"], mail["Subject"], mail["Bcc"]) == (f"<{NOTICE.id}@example.com>", MESSAGE.title, None)
+    assert mail.get_content().splitlines() == MESSAGE.plain.splitlines()
+
+
+@pytest.mark.usefixtures("s3_lake")
+def test_a_fifo_topic_of_sns_drops_the_repeat(s3_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_ENDPOINT_URL", s3_server)
+    sns, sqs = boto3.client("sns"), boto3.client("sqs")
+    topic = sns.create_topic(Name="alerts.fifo", Attributes={"FifoTopic": "true"})["TopicArn"]
+    queue = sqs.create_queue(QueueName="alerts.fifo", Attributes={"FifoQueue": "true"})["QueueUrl"]
+    sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=topic.replace(":sns:", ":sqs:"))
+    for is_repeat in (False, True):
+        send(message_of(NOTICE, NOW, is_repeat=is_repeat), kind="sns", topic=topic)
+    (got,) = sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10)["Messages"]
+    assert json.loads(got["Body"])["Subject"] == MESSAGE.title
+    send(kind="sns", topic=sns.create_topic(Name="standard")["TopicArn"])
+    with pytest.raises(DeliveryError, match="SNS answered NotFound"):
+        send(kind="sns", topic=topic.replace("alerts.fifo", "missing"))
+
+
+@pytest.mark.parametrize("url", ["http://example.com/s3cret", "s3cret", "wss://example.com/s3cret", "smtp://s3cret:x"])
+@pytest.mark.parametrize("settings", [HOOK, {"kind": "email", "url_env": URL, "sender": "a@b.c", "to": ["a@b.c"]}])
+def test_an_unfit_address_is_refused_unquoted(url: str, settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(URL, url)
+    with pytest.raises(QuorumError, match=URL) as error:
+        send(**settings)
+    assert "s3cret" not in str(error.value)
+
+
+# Routes
+
+
+@pytest.mark.parametrize(
+    ("first_quiet", "first_loud"),
+    [
+        ("2024-01-10T21:00", "2024-01-11T06:00"),
+        ("2024-03-30T21:00", "2024-03-31T05:00"),  # eight hours
+        ("2024-10-26T20:00", "2024-10-27T06:00"),  # ten
+    ],
+)
+def test_quiet_hours_follow_the_wall_clock(first_quiet: str, first_loud: str) -> None:
+    hours, start, end = QuietHours(between="22:00-07:00", zone="Europe/Berlin"), at(first_quiet), at(first_loud)
+    assert [hours.include(each) for each in (start - 1, start, end - 1, end)] == [False, True, True, False]
+
+
+def test_quiet_hours_end_even_if_their_end_is_skipped() -> None:
+    hours = QuietHours(between="00:00-02:30", zone="Europe/Berlin")
+    assert [hours.include(at("2024-03-31T01:00") + offset) for offset in (-1, 0)] == [True, False]
+
+
+def test_routes_filter_and_hold() -> None:
+    quiet = {"between": "22:00-23:00", "zone": "UTC"}
+    rules = [
+        {"to": ["a", "b"], "quiet": quiet},
+        {"to": ["b"], "kinds": ["budget"], "books": ["btc"], "min_severity": "info"},
+    ]
+    routes = msgspec.convert({"channels": {"a": HOOK, "b": HOOK}, "routes": rules}, Routes)
+
+    def sent_now(kind: Any, severity: Any, book: str) -> dict[str, bool]:
+        notice = notice_of("", kind, severity, "", at=NOW, book=book)
+        return {name: not routes.holds(notice, name, NOW) for name in routes.channels_for(notice)}
+
+    assert sent_now("budget", "warning", "btc") == {"a": False, "b": True}
+    assert sent_now("budget", "warning", "eth") == sent_now("loss", "warning", "btc") == {"a": False, "b": False}
+    assert sent_now("loss", "critical", "eth") == {"a": True, "b": True}
+    assert sent_now("budget", "info", "") == {"b": True}
+    assert sent_now("loss", "info", "btc") == {}
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"channels": {"a": {"kind": "slack", "url": "https://s3cret"}}}, "unknown field `url`"),
+        ({"channels": {"a": {"kind": "slack", "url_env": "https://s3cret"}}}, "not the secret itself"),
+        ({"heartbeat_env": "OPENAI_API_KEY"}, "begins with QUORUM_ALERT_"),
+        ({"routes": [{"to": ["b"]}]}, "there is no channel 'b'"),
+        ({"channels": {"a": HOOK, "b": HOOK}}, "no route leads to channel b"),
+        ({"routes": [{"to": ["a"], "kinds": ["los"]}]}, "routes[0].kinds"),
+        ({"routes": [{"to": ["a"], "quiet": {"between": "22-7", "zone": "UTC"}}]}, "as in 22:00-07:00"),
+        ({"routes": [{"to": ["a"], "quiet": {"between": "22:00-07:00", "zone": "Berlin"}}]}, "not a time zone"),
+        ({"links": {"url": "http://example.com", "channels": ["a"]}}, "https://HOST"),
+        ({}, f"channel a: the key is missing: set the environment variable {URL}"),
+    ],
+)
+def test_a_mistake_in_the_file_gets_one_sentence(settings: dict[str, Any], reason: str, tmp_path: Path) -> None:
+    error = refusal("worker", "alerts", write(tmp_path / "routes.yaml", **settings))
+    assert reason in error
+    assert "s3cret" not in error
+
+
+def test_the_example_is_valid_with_all_of_its_options(tmp_path: Path) -> None:
+    head, _, rest = (EXAMPLES / "alerts.yaml").read_text("utf-8").partition("\nchannels:")
+    lines = [line.replace("# ", "", 1) if line.lstrip().startswith("#") else line for line in rest.splitlines()]
+    everything = "\n".join(lines).replace("- to: [pager]", "- to: [pager, phone, club, mail, aws, mine]")
+    (tmp_path / "all.yaml").write_text(f"{head}\nchannels:{everything}")
+    assert len({type(each) for each in load_routes(tmp_path / "all.yaml").channels.values()}) == 7
+    assert "nobody" in quorum("alerts", "routes", EXAMPLES / "alerts.yaml").out
+
+
+def test_the_test_command_tries_every_channel(http: HttpReceiver, tmp_path: Path) -> None:
+    unset = {"kind": "slack", "url_env": "QUORUM_ALERT_UNSET"}
+    path = write(tmp_path / "routes.yaml", channels={"a": unset, "b": HOOK}, routes=[{"to": ["a", "b"]}])
+    result = quorum("alerts", "test", path)
+    assert (result.code, [line[:9] for line in result.out.splitlines()]) == (1, ["a: FAILED", "b: accept"])
+    assert quorum("alerts", "test", path, "--channel", "b").code == 0
+    assert len(http.received) == 2

@@ -1,0 +1,163 @@
+"""The alerts worker on Kafka: through kill -9, with two workers, without a broker, and with a link to a trade."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+import pytest
+import yaml
+from msgspec.structs import replace
+
+from deploy.kafka.broker import free_port
+from quorum.cli.book.files import load_book
+from quorum.connectors.alerts.message import REPEAT
+from quorum.connectors.alerts.routes import load_routes
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.control import TradeConfirmed
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.notices import DeliveryChanged
+from quorum.streams.alerts.links import Links
+from quorum.streams.alerts.outbox import notice_of
+from quorum.streams.kafka.reading import read_back, read_own
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.models.accounts import alert_of
+from quorum.streams.ops.operators import public_key
+from tests.cli.commands import quorum
+from tests.connectors.receivers import HttpReceiver, running
+from tests.integration.session import Session, settings_of
+from tests.patience import PATIENCE_S
+from tests.schemas.samples import sparse
+
+BTC = "BTC/USD@synthetic"
+PATIENT = "from quorum.connectors.alerts import transports; transports.TIMEOUT_S = 600"
+
+
+@pytest.fixture
+def http(monkeypatch: pytest.MonkeyPatch) -> Iterator[HttpReceiver]:
+    with running(HttpReceiver()) as server:
+        for name in ("a", "b", "beat"):
+            monkeypatch.setenv(f"QUORUM_ALERT_{name.upper()}", f"{server.url}/{name}")
+        yield server
+        for hold in server.holds.values():
+            hold.set()
+
+
+def write_routes(folder: Path, **settings: Any) -> str:
+    channels = {name: {"kind": "webhook", "url_env": f"QUORUM_ALERT_{name.upper()}"} for name in "ab"}
+    routes = {"channels": channels, "routes": [{"to": ["a", "b"], "kinds": ["other", "confirmation", "broker"]}]}
+    (folder / "routes.yaml").write_text(yaml.safe_dump(routes | {"grace_s": 3_600} | settings))
+    return str(folder / "routes.yaml")
+
+
+def start_alerts(session: Session, routes: str) -> Any:
+    return session.start("worker", "--port=0", "alerts", routes)
+
+
+def events_on(kafka: Kafka, topic: str) -> list[Event | None]:
+    return [read_own(message.value(), Event) for message in read_back(kafka, topic, 0, 0)]
+
+
+def test_two_workers_and_a_kill_lose_nothing_and_repeat_only_the_send_in_flight(
+    kafka: Kafka, http: HttpReceiver, tmp_path: Path
+) -> None:
+    routes = write_routes(tmp_path, heartbeat_env="QUORUM_ALERT_BEAT")
+    alerts = [alert_of("btc", f"{n}", time.time_ns(), "warning", f"number {n}") for n in range(6)]
+
+    def recorded() -> int:
+        return sum(
+            isinstance(each, DeliveryChanged) and each.state == "delivered" for each in events_on(kafka, "notices")
+        )
+
+    def numbers(path: str) -> str:
+        return "".join(each["text"][7] + "*" * (REPEAT in each["text"]) for each in http.bodies(path))
+
+    with closing(Session(kafka, tmp_path, PATIENT)) as session:
+        http.holds["/b"] = threading.Event()
+        session.send_unchanged(*alerts[:2], alerts[0])
+        first = start_alerts(session, routes)
+        session.wait_for("a gets its alerts while b hangs", lambda: recorded() == 2 and numbers("/b") == "0")
+        session.wait_for("a heartbeat", lambda: any(each.path == "/beat" for each in http.received))
+        session.kill(first)
+        http.holds["/b"].set()
+        session.send_unchanged(*alerts[:4])
+        others = [start_alerts(session, routes) for _ in range(2)]
+        session.wait_for("one of two takes over", lambda: recorded() == 8)
+        session.stop(others[0])
+        session.send_unchanged(*alerts)
+        session.wait_for("the last one delivers", lambda: recorded() == 12)
+        session.stop(others[1])
+    assert (numbers("/a"), numbers("/b")) == ("012345", "00*12345")
+    assert len({each["id"] for each in http.bodies("/b")}) == 6
+
+
+def test_a_worker_that_starts_without_kafka_reports_it(http: HttpReceiver, tmp_path: Path) -> None:
+    with closing(Session(Kafka(bootstrap=f"127.0.0.1:{free_port()}"), tmp_path)) as session:
+        session._has_started = True
+        start_alerts(session, write_routes(tmp_path, grace_s=1))
+        session.wait_for("the alert", lambda: bool(http.bodies("/a")))
+    assert [each["title"] for each in http.bodies("/a")] == ["[critical] Quorum: Kafka is unreachable"]
+
+
+def visit(url: str, answer: str = "") -> tuple[int, str]:
+    try:
+        with urlopen(url, f"answer={answer}".encode() if answer else None, PATIENCE_S) as response:
+            return response.status, response.read().decode()
+    except HTTPError as error:
+        with error:
+            return error.code, error.read().decode()
+
+
+def test_a_trade_is_confirmed_once_through_its_link(
+    kafka: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in (settings_of(kafka) | {"XDG_CONFIG_HOME": str(tmp_path)}).items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setenv("QUORUM_ALERT_LINK_SECRET", "s" * 32)
+    port = free_port()
+    routes = write_routes(tmp_path, links={"url": f"http://127.0.0.1:{port}", "port": port, "channels": ["a"]})
+    risk = {"manual_trades": True, "confirm_above_notional": 1, "confirm_within_s": 3_600, "max_price_age_s": 3_600}
+    operators = {"ann": public_key("ann"), "phone": f"confirm-only {public_key('phone')}"}
+    settings = {"name": "btc", "instruments": [{"id": BTC}], "risk": risk, "operators": operators}
+    (tmp_path / "btc.yaml").write_text(yaml.safe_dump(settings))
+    book = load_book(tmp_path / "btc.yaml")
+    patient = "from quorum.connectors import serving; from quorum.streams.alerts import links; "
+    with closing(Session(kafka, tmp_path, f"{patient}serving.CUT_S = links.WAIT_S = {PATIENCE_S}")) as session:
+        session.books = [tmp_path / "btc.yaml"]
+        worker = session.start("live", "--executor=none", "--alerts", routes)
+        session.wait_for_clocks(book)
+        session.send_events([replace(sparse(TradeTicked), key=BTC, price=100.0)])
+        session.wait_until_processed(book)
+        asked = quorum("control", "trade", "btc", BTC, "long", "--stop=90", "--operator=ann", f"--wait={PATIENCE_S}")
+        assert asked.code == 0, asked
+        session.wait_for("the alerts", lambda: bool(http.bodies("/a") and http.bodies("/b")))
+        link = http.bodies("/a")[0]["link"]
+        assert http.bodies("/b")[0]["link"] == ""
+
+        status, page = visit(link)
+        assert (status, f" {BTC}, notional" in page) == (200, True)
+        assert visit(f"{link}&answer=confirm")[0] == 200
+        assert visit(link.replace("?t=btc.", "?t=eth."), "confirm")[0] == 404
+        assert visit(link, "resume")[0] == 400
+        now, confirmation = time.time_ns(), link.split(".")[-4]
+        old = notice_of(
+            "", "confirmation", "warning", "", at=now, book="btc", cause=confirmation, expires_at=now - NS_PER_S
+        )
+        link_settings = load_routes(Path(routes)).links
+        assert link_settings is not None
+        assert visit(Links(kafka, link_settings).link(old, "a"), "confirm")[0] == 410
+        assert len(events_on(kafka, "control")) == 2  # the book and the request
+
+        status, page = visit(link, "confirm")
+        assert (status, "risk approved an order to buy" in page) == (200, True), page
+        assert [visit(link, answer)[0] for answer in ("", "confirm", "decline")] == [410, 410, 410]
+        session.stop(worker)
+    (answer,) = events_on(kafka, "control")[2:]
+    assert isinstance(answer, TradeConfirmed)
+    assert (answer.operator, answer.confirmation, bool(answer.signature)) == ("phone", confirmation, True)

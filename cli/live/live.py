@@ -53,6 +53,12 @@ History = Annotated[
 ]
 Lake = Annotated[str, typer.Option(help="Archive to this folder or s3://BUCKET/PREFIX.", metavar="WHERE")]
 Every = Annotated[float, typer.Option("--every", min=0.1, help="Maximum seconds between archived segments.")]
+WithComprehend = Annotated[
+    bool, typer.Option("--comprehend", help="Also measure sentiment with Amazon Comprehend; costs money.")
+]
+PerDayUsd = Annotated[
+    str, typer.Option(help="Spending cap for Comprehend per UTC day.", metavar="USD", show_default=False)
+]
 
 
 def register(app: typer.Typer) -> None:
@@ -115,12 +121,8 @@ def worker(
     every_s: Every = 60.0,
     topics: Annotated[list[str] | None, typer.Option("--topics", help="Archive only this topic; repeatable.")] = None,
     feeds: Annotated[Path | None, typer.Option(help="File that defines the feeds.", metavar="FEEDS.yaml")] = None,
-    comprehend: Annotated[
-        bool, typer.Option("--comprehend", help="Also measure sentiment with Amazon Comprehend; costs money.")
-    ] = False,
-    per_day_usd: Annotated[
-        str, typer.Option(help="Spending cap for Comprehend per UTC day.", metavar="USD", show_default=False)
-    ] = "",
+    comprehend: WithComprehend = False,
+    per_day_usd: PerDayUsd = "",
     venue: VenueName = "",
     confirm: Confirm = "",
     url: Url = "",

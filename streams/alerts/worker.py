@@ -180,7 +180,7 @@ def _ping(url: str) -> None:
 
 
 class Sentinel:
-    """Reports that Kafka is unreachable. Its outbox is in memory, so each process reports each outage."""
+    """Reports that Kafka or a topic is unreachable. Its outbox is in memory, so each process reports each outage."""
 
     def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
         self._kafka, self._dispatch = kafka, dispatch
@@ -201,7 +201,7 @@ class Sentinel:
 
     def _probe(self) -> str:
         try:
-            bounds_of(self._kafka, [(NOTICES, 0)], PROBE_S)
+            bounds_of(self._kafka, [(topic, 0) for topic in (NOTICES, *_READ)], PROBE_S)
         except KafkaError as error:
             return str(error)
         return ""

@@ -9,7 +9,7 @@ arrived. Every output is thus sent at least once, and consumers drop the ids tha
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from logging import getLogger
 from typing import cast
@@ -17,18 +17,19 @@ from typing import cast
 from msgspec.structs import replace
 
 from quorum.connectors.files.trust import is_trusted
-from quorum.replay.software import this_software
+from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.letters import Record, refusal
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import entries_of, newest_position, newest_progress, read_back
+from quorum.streams.kafka.reading import entries_of, newest_position, newest_progress, read_back, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.kafka.wire import BOOKS, JOURNAL
 from quorum.streams.monitoring.metrics import DeskMeter
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
@@ -136,7 +137,7 @@ class DeskPartition:
                     self._retired.add(name)
                     continue
                 host = self._hosts[name] = BookHost(name, self._books.get(name))
-            if not host.seq and name not in silent and name not in self._books:
+            if not host.seq and host.failure is None and name not in silent and name not in self._books:
                 self._publisher.send(host.software_event(entries[0].observed_at))
             before = host.seq
             emitted = host.feed(entries)
@@ -192,6 +193,7 @@ class DeskPartition:
         """
         self._hosts = {name: BookHost(name, self._books.get(name)) for name in names}
         starts = restore(self._kafka, self._partition, self._hosts, offset)
+        self._recall_software({name for name in published if not self._hosts[name].seq})
         for name, error in stopped.items():
             self._publisher.send(self._hosts[name].stop(error, self._hosts[name].now or time.time_ns()))
         silent = {name for name, host in self._hosts.items() if name in published and host.seq < published[name].seq}
@@ -218,6 +220,19 @@ class DeskPartition:
             self._publisher.confirm()
             log.info("caught up", extra={"partition": self._partition, "records": records, "offset": offset})
         return None
+
+    def _recall_software(self, names: Collection[str]) -> None:
+        """Find out whether other software has decided for books that have no snapshot to say so.
+
+        That is the case after a restore, or if no snapshot is readable. The desk would otherwise take the past for its
+        own, and send the orders that it would have placed instead.
+        """
+        for message in read_back(self._kafka, BOOKS, self._partition, 0) if names else ():
+            change = read_own(message.value(), SoftwareChanged)
+            if change is not None and change.book in names:
+                software = Software(change.version, change.code_sha256)
+                if software != this_software():
+                    self._hosts[change.book].software = software
 
     def _take_over(self, host: BookHost, offset: int) -> None:
         """Publish and log that this software decides from here on, and save the state, if other software did before."""

@@ -1,0 +1,46 @@
+"""The current workers take over from every release on Kafka, with positions open, and pass an audit across it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorum.replay.software import this_software
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.operations import ProcessingFailed
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.lake.restore import restore
+from tests.integration.test_changes import other_release
+from tests.upgrades.recordings import RECORDED, Recording
+from tests.upgrades.scenario import take_over, upgrade
+
+
+@pytest.mark.parametrize("version", RECORDED)
+def test_takes_over_open_positions_and_finishes_them(version: str, kafka: Kafka, tmp_path: Path) -> None:
+    recording = Recording(version, tmp_path / "state")
+    restore(kafka, recording.store)
+    with upgrade(kafka, tmp_path, recording.outside.now) as session:
+        session.repeat(recording.outside.calls)
+        session.commit(recording.outside.offsets)
+        take_over(session)
+        deciding = {change.book: change.code_sha256 for change in session.events(SoftwareChanged)}
+    assert deciding == {run.name: this_software().code_sha256 for run in recording.runs}
+
+
+def test_a_release_that_decides_differently_does_not_trade_a_restored_past_again(kafka: Kafka, tmp_path: Path) -> None:
+    """A restored cluster has no consumer offsets, so its desk starts before every snapshot."""
+    recording = Recording("0.1.0", tmp_path / "state")
+    restore(kafka, recording.store, ["journal", "books", "snapshots", "progress"])
+    with upgrade(kafka, tmp_path, recording.outside.now) as session:
+        session.root = other_release(tmp_path / "release")
+        recorded = session.events(SoftwareChanged, "managed")
+        session.start("worker", "desk")
+        session.wait_for(
+            "the desk has caught up",
+            lambda: bool(session.events(ProcessingFailed, "managed") or session.events(OrderRequested, "managed")),
+        )
+        assert not session.events(OrderRequested, "managed")
+        assert "Quorum 0.1.0" in session.events(ProcessingFailed, "managed")[0].error
+        assert session.events(SoftwareChanged, "managed") == recorded

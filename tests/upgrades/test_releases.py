@@ -1,0 +1,81 @@
+"""Every release has a recording, and the current code can continue it. docs/releasing.md says what to do if not."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from quorum.replay.rundir import RunDir
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from tests.upgrades.compatibility import incompatibilities
+from tests.upgrades.recordings import RECORDED, ROOT, Recording, released
+
+PLANTED = {
+    "a field of the desk's state is renamed": (
+        "agents/portfolio.py",
+        "    cost: Decimal = ZERO\n",
+        '    cost: Decimal = msgspec.field(default=ZERO, name="basis")\n',
+        "is not the state that the journal leads to",
+    ),
+    "a field of the paper account is renamed": (
+        "streams/paper/state.py",
+        "    fills: int = 0\n",
+        '    fills: int = msgspec.field(default=0, name="answers")\n',
+        "loses state.offsets.fills",
+    ),
+    "an event's default changes": (
+        "schemas/events/execution.py",
+        "    reduce_only: bool = False\n",
+        "    reduce_only: bool = True\n",
+        "OrderRequested is now written differently",
+    ),
+    "a rule of the library is edited": (
+        "strategies/library/donchian_breakout.py",
+        "    return last\n",
+        "    return last  # a comment changes its digest\n",
+        "paused: the desk's snapshot",
+    ),
+}
+CHECK = """
+import pathlib, sys
+from tests.upgrades.compatibility import Recording, incompatibilities
+print(*incompatibilities(Recording("0.1.0", pathlib.Path("recording"))), sep="\\n")
+"""
+
+
+def test_every_release_in_the_changelog_has_a_recording() -> None:
+    versions = released((ROOT / "CHANGELOG.md").read_text("utf-8"))
+    assert "0.1.0" in versions
+    assert sorted(versions) == RECORDED, "record a release with `python -m tests.upgrades.record COMMIT`"
+
+
+def test_only_headings_with_a_version_are_releases() -> None:
+    assert released("## Unreleased\n### 3 fixes\n## 0.10.0 - 2027-01-04\n## [0.2.0rc1]\n") == ["0.10.0", "0.2.0rc1"]
+
+
+@pytest.mark.parametrize("version", RECORDED)
+def test_the_current_code_continues_what_a_release_wrote(version: str, tmp_path: Path) -> None:
+    recording = Recording(version, tmp_path)
+    writers = {change.version for run in recording.runs for change in RunDir(run).events("books", SoftwareChanged)}
+    assert writers == {version}
+    assert list(incompatibilities(recording)) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", PLANTED)
+def test_a_planted_incompatibility_is_caught(name: str, tmp_path: Path) -> None:
+    file, old, new, finding = PLANTED[name]
+    path = shutil.copytree(ROOT / "quorum", tmp_path / "quorum") / file
+    source = path.read_text("utf-8")
+    assert old in source
+    path.write_text(source.replace(old, new), "utf-8")
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), "NUMBA_DISABLE_JIT": "1"}
+    done = subprocess.run(
+        [sys.executable, "-c", CHECK], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+    )
+    assert finding in done.stdout, done.stderr

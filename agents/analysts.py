@@ -13,11 +13,11 @@ from typing import Literal
 
 import msgspec
 import numpy as np
-from msgspec.structs import replace
 
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, State
 from quorum.agents.features import Features
+from quorum.agents.rollout.agent import Rollout
 from quorum.agents.rules.indicators import shown
 from quorum.agents.rules.records import Shown
 from quorum.agents.text.disguise import cleaned
@@ -104,21 +104,24 @@ class Analysts(Agent[AnalystsState]):
     by_instrument = ("asked_at", "asked_price", "news_asked_at")
 
     def __init__(
-        self, book: Book, features: Features, similar: Callable[[int, int, int], tuple[Neighbour, ...]]
+        self,
+        book: Book,
+        features: Features,
+        rollout: Rollout,
+        similar: Callable[[int, int, int], tuple[Neighbour, ...]],
     ) -> None:
         """`features` provides the numbers that a question shows, `similar` the trades by instrument, side and time."""
         n = len(book.instruments)
         asked_at, asked_price = np.zeros(n, np.int64), np.zeros(n)
         state = AnalystsState(asked_at=asked_at, asked_price=asked_price, news_asked_at=[0] * n, texts=[])
         super().__init__(book, state)
-        self._features = features
+        self._features, self._rollout = features, rollout
         self._similar = similar if book.questions_depend_on_trades else None
         self.every = book.analysts.every_min * NS_PER_MIN
         """Interval between scheduled questions, in ns."""
         self._deadline = book.analysts.deadline_s * NS_PER_S
         self._strict = book.text.defences == "strict"
-        screen = book.analysts.screen
-        self._asks = (screen,) if screen else book.analysts.models
+        self._screen = screen = book.analysts.screen
         self._answer_within = book.analysts.screen_deadline_s * NS_PER_S if screen else self._deadline
         self._instruction = instruction_of(book)
         self._instruction_line = instruction_line(book)
@@ -225,14 +228,14 @@ class Analysts(Agent[AnalystsState]):
             observed_at=0,
             question=question,
             instrument=instrument,
-            model="",
+            model=self._screen,
             prompt=prompt,
             prompt_version=self._prompt_version,
             prompt_sha256=prompt_sha256,
             deadline_at=cause.observed_at + self._answer_within,
             trigger=trigger,
         )
-        return [self.derive(replace(draft, model=model), cause) for model in self._asks]
+        return [self.derive(each, cause) for each in ([draft] if self._screen else self._rollout.requests(draft))]
 
     def texts_until(self) -> int:
         """Return the time until which a question may show a text that has already been received."""

@@ -10,7 +10,7 @@ If `agree` is 2 or more, at least two models must agree. See docs/voting.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import fsum
 from typing import Literal
 
@@ -26,12 +26,14 @@ from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened, Vote
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.rollout import VOTING, ModelStageChanged
 from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.fields import as_name
 
 ACTIONS: tuple[Action, ...] = ("BUY", "SELL", "HOLD")
 SILENT = "no answer by the deadline"
 NOT_NEEDED = "not waited for"
+DEMOTED = "lost its vote"
 
 
 class OpenQuestion(msgspec.Struct, kw_only=True):
@@ -66,18 +68,20 @@ class Consensus(Agent[ConsensusState]):
 
     name = "consensus"
 
-    def __init__(self, book: Book) -> None:
-        """Start without open questions."""
+    def __init__(self, book: Book, voters: Callable[[str], tuple[str, ...]]) -> None:
+        """Start without open questions. `voters` returns who votes on a question, by its id."""
         super().__init__(book, ConsensusState(open={}))
+        self._voters = voters
         settings = book.consensus
         self._is_weighted = settings.weights == "accuracy"
+        self._prior = settings.prior_outcomes
         self._equal = EQUAL if self._is_weighted else 1
         self._least = min(2, settings.agree)
         """Minimum number of models that must agree, regardless of their weights."""
         screen = book.analysts.screen
         self._screen = screen
         self._screen_votes = screen in book.analysts.models
-        self._measured = {*book.analysts.models, screen}
+        self._measured = set(book.asked)
 
     def adapt(self, before: Book) -> None:
         """Drop questions about instruments that have left the book, or all questions if the electorate has changed."""
@@ -95,6 +99,7 @@ class Consensus(Agent[ConsensusState]):
             VerdictGiven: self.on_answer,
             VerdictFailed: self.on_answer,
             ClockTicked: self.on_clock_ticked,
+            ModelStageChanged: self.on_model_stage_changed,
         }
         if self.book.consensus.learns:
             handlers[OutcomeMeasured] = self.on_outcome_measured
@@ -110,6 +115,8 @@ class Consensus(Agent[ConsensusState]):
 
     def on_verdict_requested(self, event: VerdictRequested) -> Iterable[Event]:
         """Open the question, or add a model to it. A question to the screening model is not opened yet."""
+        if event.shadow:
+            return ()
         if event.model == self._screen:
             if self._screen_votes:
                 self.state.screening[event.question] = None
@@ -120,7 +127,7 @@ class Consensus(Agent[ConsensusState]):
 
     def _opened(self, event: VerdictRequested) -> OpenQuestion:
         """Open a question, and count the screening model's answer if that model has a vote."""
-        state, models = self.state, self.book.analysts.models
+        state = self.state
         question = OpenQuestion(
             instrument=event.instrument, deadline_at=event.deadline_at, models=[], votes={}, verdicts={}
         )
@@ -128,7 +135,7 @@ class Consensus(Agent[ConsensusState]):
             if type(part) is PricePart and part.instrument == event.instrument:
                 question.price, question.atr = part.close, part.atr
         if self._is_weighted:
-            question.weights = weights_of(models, state.accuracy, self.book.consensus.prior_outcomes)
+            question.weights = weights_of(self._voters(event.question), state.accuracy, self._prior)
         state.open[event.question] = question
         state.due = min(state.due, event.deadline_at)
         if self._screen_votes:
@@ -142,6 +149,19 @@ class Consensus(Agent[ConsensusState]):
         """Discard the screening model's answer, since there will be no vote."""
         self.state.screening.pop(event.question, None)
         return ()
+
+    def on_model_stage_changed(self, event: ModelStageChanged) -> Iterable[Event]:
+        """Strike a model that has lost its vote from the open questions. The others decide them."""
+        if event.stage in VOTING:
+            return ()
+        model = event.model
+        struck = [(key, each) for key, each in self.state.open.items() if model in each.models]
+        for _, question in struck:
+            weight = question.weights.get(model)
+            question.votes[model] = Vote(
+                model=model, action="HOLD", confidence=0.0, verdict="", failure=DEMOTED, weight=weight
+            )
+        return [result for key, question in struck for result in self._settle(event, key, question)]
 
     def on_answer(self, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
         """Count a vote, or record that a model gave no usable answer."""
@@ -178,11 +198,10 @@ class Consensus(Agent[ConsensusState]):
 
     def _confidence(self, event: VerdictGiven) -> float:
         """Return a verdict's confidence, calibrated if the book asks for it. HOLD predicts nothing to calibrate by."""
-        settings = self.book.consensus
-        if not settings.calibrate or event.action == "HOLD":
+        if not self.book.consensus.calibrate or event.action == "HOLD":
             return event.confidence
         known = self.state.accuracy.get(event.model, NO_OUTCOMES)
-        return calibrated(event.confidence, known, settings.prior_outcomes)
+        return calibrated(event.confidence, known, self._prior)
 
     def _waiting_for(self, event: VerdictGiven | VerdictFailed) -> OpenQuestion | None:
         """Return the question that an answer belongs to, or None if it is late, unsolicited or the model's second."""
@@ -307,6 +326,12 @@ class Consensus(Agent[ConsensusState]):
 def electorate(book: Book) -> tuple[object, ...]:
     """Return who votes in a book, and by which rules. If either changes, earlier votes no longer count."""
     return book.analysts.models, book.analysts.screen, book.consensus
+
+
+def is_voided(signal: ConsensusReached, change: ModelStageChanged) -> bool:
+    """Return whether a signal rests on a model that has now lost its vote."""
+    backers = [vote.model for vote in signal.votes if vote.action == signal.action and takes_side(vote)]
+    return change.stage not in VOTING and change.model in backers
 
 
 def takes_side(vote: Vote) -> bool:

@@ -3,6 +3,7 @@
     TweetPosted, NewsPublished ─▶ factcheck ─ NewsVetted ─▶ features, analysts
     ClockTicked ─▶ analysts ─ VerdictRequested ─▶ consensus        (and the models, which answer)
     VerdictGiven ─▶ consensus ─ ConsensusReached ─▶ strategy
+    VerdictGiven ─▶ rollout ─ ModelStageChanged ─▶ consensus, strategy (if the book has candidates for a vote)
     bars and ticks ─▶ rule ─ PositionWanted ─▶ strategy            (if the book names a strategy file)
     PositionPredicted ─▶ model ─ PositionWanted ─▶ strategy        (if that file has a @model)
     bars and ticks ─▶ strategy ─ TradeProposed ─▶ risk ─ TradeApproved ─▶ orders ─ OrderRequested   (to the venue)
@@ -55,6 +56,7 @@ from quorum.agents.risk.hours import Hours
 from quorum.agents.risk.manual import Manual
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
+from quorum.agents.rollout.agent import Rollout
 from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS, WATCH_TRIPS
 from quorum.agents.screen import Screen
 from quorum.agents.series.evaluate import NO_CODE, Runtime
@@ -86,7 +88,8 @@ class Desk(BulkDesk):
         managed = self.features, self.portfolio, self.orders, self.strategy, self.rule or model
         self.exits = Exits(book, *managed) if book.exits.is_on else None
         self.outcomes = Outcomes(book, self.features)
-        self.analysts = Analysts(book, self.features, lambda *entry: self.trades.similar_now(*entry))  # noqa: PLW0108
+        self.rollout = rollout = Rollout(book, self.features)
+        self.analysts = Analysts(book, self.features, rollout, lambda *at: self.trades.similar_now(*at))  # noqa: PLW0108
         self.trades: Trades = Trades(book, self.features, self.strategy, self.orders, self.portfolio, self.analysts)
         """Stays empty unless `book.keeps_trades`."""
         self.lessons = Lessons(book, self.trades)
@@ -104,12 +107,13 @@ class Desk(BulkDesk):
             self.authority,
             self.features,
             Factcheck(book, self.features),
+            rollout,  # before analysts: the question of a tick goes to the voters of that tick
             self.analysts,
             *self._gauges(),  # before breakers: a breach at the time of a reset extends the breaker
             self.breakers,  # before consensus: at one tick, a breaker resets before it trips again
             *([router] if book.execution.route else []),  # before the signals: a newer one overrules its proposal
-            *([Screen(book)] if book.analysts.screen else []),
-            Consensus(book),
+            *([Screen(book, rollout)] if book.analysts.screen else []),
+            Consensus(book, rollout.voters),
             *([self.rule] if self.rule else []),
             *([model] if model else []),
             self.strategy,
@@ -143,7 +147,7 @@ class Desk(BulkDesk):
             watch,
             *([FillWatch(book, breakers, watch, self.features, self.portfolio)] if book.breakers.check_fills else []),
             Gaps(book, breakers, self.features),
-            Rates(book, breakers, self.orders),
+            Rates(book, breakers, self.orders, self.rollout),
             Slippage(book, breakers, self.portfolio, self.orders),
         )
         return [gauge for gauge in gauges if book.breakers.uses(gauge.rules)]

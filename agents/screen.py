@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER, Agent, Handler, State
 from quorum.agents.consensus import electorate
+from quorum.agents.rollout.agent import Rollout
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
@@ -32,11 +33,11 @@ class Screen(Agent[ScreenState]):
 
     name = "screen"
 
-    def __init__(self, book: Book) -> None:
+    def __init__(self, book: Book, rollout: Rollout) -> None:
         """Start without open questions."""
         super().__init__(book, ScreenState(asked={}))
         settings = book.analysts
-        self._screen = settings.screen
+        self._screen, self._rollout = settings.screen, rollout
         self._others = tuple([model for model in settings.models if model != settings.screen])
         self._deadline = settings.deadline_s * NS_PER_S
 
@@ -112,8 +113,7 @@ class Screen(Agent[ScreenState]):
 
     def _ask_others(self, cause: Event, request: VerdictRequested) -> list[Event]:
         """Send the same question to the other models. Their deadline counts from the original request."""
-        deadline_at = request.observed_at + self._deadline
-        drafts = [replace(request, model=model, deadline_at=deadline_at) for model in self._others]
+        drafts = self._rollout.requests(replace(request, deadline_at=request.observed_at + self._deadline))
         return [self.derive(draft, cause) for draft in drafts]
 
 

@@ -14,23 +14,20 @@ import numpy as np
 
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, State
-from quorum.agents.consensus import electorate
+from quorum.agents.consensus import electorate, is_voided
 from quorum.agents.features import Features, bars_needed
 from quorum.agents.orders import Orders
 from quorum.agents.own_rule import OwnRule, side_of
-from quorum.agents.rules.crossing import apply_vote, called_for, rule_reasons
+from quorum.agents.rules.crossing import apply_vote, bias_of, called_for, rule_reasons
 from quorum.agents.rules.levels import atr_distance, nearest_stop, on_side
 from quorum.agents.rules.records import (
     ADVISORY,
-    BUY,
     CONSENSUS,
     EMA_CROSS,
-    HOLD,
     NO_BIAS,
     NO_RULE,
     OVERRIDE,
     OWN_RULE,
-    SELL,
     STAY_OUT,
     Rules,
     Signal,
@@ -56,14 +53,13 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.predictions import PredictionExpired
-from quorum.schemas.events.verdicts import Action
+from quorum.schemas.events.rollout import ModelStageChanged
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 BIAS, STRONG, SPENT, RETRY_AT, ASKED, SHORTABLE, KILLED, WANTED, MANUAL = range(len(Signal._fields))
 RETRY_S = 3600
 """Seconds until a trade is proposed again after a rejection that may pass with time."""
 _MODE = {"consensus": CONSENSUS, "override": OVERRIDE, "advisory": ADVISORY}
-_BIAS: dict[Action, int] = {"BUY": BUY, "SELL": SELL, "HOLD": HOLD}
 _DIRECTION = {None: 0, 1: 1, -1: -1, 0: STAY_OUT}
 _NO_TERMS = Wanted(1.0)
 _TARGET: dict[int, Target] = {1: "long", -1: "short", 0: "flat"}
@@ -145,6 +141,7 @@ class Strategy(Agent[StrategyState]):
         """Return handlers for votes, the clock, the fate of proposals and orders, and events that lift a rejection."""
         return {
             ConsensusReached: self.on_consensus_reached,
+            ModelStageChanged: self.on_model_stage_changed,
             PositionWanted: self.on_position_wanted,
             RuleFailed: self.on_rule_failed,
             PredictionExpired: self.on_prediction_expired,
@@ -205,6 +202,14 @@ class Strategy(Agent[StrategyState]):
         state.until[k] = event.observed_at + self.bias_ttl
         state.due = min(state.until.tolist())
         return self._follow(event, k) if self._features.state.rows.item(k, f.BARS) > 0 else ()
+
+    def on_model_stage_changed(self, event: ModelStageChanged) -> tuple[Event, ...]:
+        """Drop every bias that rests on a model which has lost its vote. Positions stay, as when a bias expires."""
+        for k, vote in enumerate(self.state.votes):
+            if vote is not None and is_voided(vote, event):
+                self._forget(k)
+        self.state.due = min(self.state.until.tolist())
+        return ()
 
     def on_clock_ticked(self, event: ClockTicked) -> tuple[Event, ...]:
         """Drop every bias that has expired."""
@@ -344,7 +349,7 @@ class Strategy(Agent[StrategyState]):
         self.state.proposed[k] = int(side)  # uncompiled kernels return a numpy scalar
         settings, instrument = self.book.strategy, self.book.instruments[k]
         vote, row = self.state.votes[k], self._features.state.rows[k]
-        backing = vote if vote is not None and _BIAS[vote.action] == side else None
+        backing = vote if vote is not None and bias_of(vote, self.book)[0] == side else None
         price, atr = row.item(f.PRICE) or float(instrument.tick_size), row.item(f.ATR)  # a fill may precede any price
         stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
         own, terms = atr_distance(settings.stop_atr, atr, price) if side else None, self._terms(k, side)
@@ -387,8 +392,3 @@ class Strategy(Agent[StrategyState]):
         if vote is None:
             return rule
         return f"{vote.agree} of {vote.of} models say {vote.action} ({vote.confidence:.2f}); {rule}"
-
-
-def bias_of(vote: ConsensusReached, book: Book) -> tuple[int, int]:
-    """Return a vote as the kernels read it: its direction, and 1 if it is confident enough for mode `override`."""
-    return _BIAS[vote.action], int(vote.confidence >= book.strategy.override_confidence)

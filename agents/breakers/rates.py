@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from quorum.agents.agent import Agent, Handler, State
 from quorum.agents.breakers.board import Board
 from quorum.agents.orders import Orders
+from quorum.agents.rollout.agent import Rollout
 from quorum.agents.rules.order import NOT_RESTING, SIGN, Order
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -28,10 +29,10 @@ class Rates(Agent[RatesState]):
     name = "rates"
     rules: tuple[Breaker, ...] = ("rejected_orders", "failed_verdicts", "disagreement")
 
-    def __init__(self, book: Book, board: Board, orders: Orders) -> None:
+    def __init__(self, book: Book, board: Board, orders: Orders, rollout: Rollout) -> None:
         """This agent must handle the venue's answers before `orders` does."""
         super().__init__(book, RatesState(outcomes={}))
-        self._board, self._orders = board, orders
+        self._board, self._orders, self._rollout = board, orders, rollout
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for the answers of the venue and the models, votes, and the operator's reset."""
@@ -62,7 +63,9 @@ class Rates(Agent[RatesState]):
         return reason == NOT_RESTING or not self._orders.open_on(order.index, -SIGN[order.side])
 
     def on_verdict(self, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
-        """Count a model's answer."""
+        """Count a model's answer, unless the model is in shadow mode."""
+        if self._rollout.is_shadow(event.model, event.question):
+            return ()
         return self._count(event, "failed_verdicts", is_bad=type(event) is VerdictFailed)
 
     def on_vote(self, event: ConsensusReached | ConsensusFailed) -> Iterable[Event]:

@@ -6,6 +6,7 @@ from quorum.agents.frame import Floats, Ints
 from quorum.agents.rules.kernels import in_place, inlined
 from quorum.agents.rules.records import (
     ADVISORY,
+    BUY,
     EMA_CROSS,
     HOLD,
     NEW_TARGET,
@@ -13,6 +14,7 @@ from quorum.agents.rules.records import (
     NO_RULE,
     OVERRIDE,
     OWN_RULE,
+    SELL,
     STAY_OUT,
     Row,
     Rules,
@@ -24,6 +26,14 @@ from quorum.agents.rules.records import (
     store_vote,
 )
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.decisions import ConsensusReached
+
+_BIAS = {"BUY": BUY, "SELL": SELL, "HOLD": HOLD}
+
+
+def bias_of(vote: ConsensusReached, book: Book) -> tuple[int, int]:
+    """Return a vote as the kernels read it: its direction, and 1 if it is confident enough for mode `override`."""
+    return _BIAS[vote.action], int(vote.confidence >= book.strategy.override_confidence)
 
 
 @inlined

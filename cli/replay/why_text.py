@@ -144,7 +144,8 @@ def _cited_lines(cited: Cited) -> list[str]:
 def _vote_lines(why: Why) -> list[str]:
     if why.vote is None:
         return ["no vote on this question was recorded"]
-    counted = "this verdict was counted" if why.counted else "this verdict was not counted: it came too late"
+    reason = "the model had no vote on this question" if why.request and why.request.shadow else "it came too late"
+    counted = "this verdict was counted" if why.counted else f"this verdict was not counted: {reason}"
     return [counted, *_signal_lines(why.vote)]
 
 

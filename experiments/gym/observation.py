@@ -44,7 +44,7 @@ class Observer:
         """Start without texts."""
         self._desk, self._capital = desk, float(desk.book.cash)
         silent = replace(desk.book, analysts=AnalystSettings(models=("policy",), on_news=False))
-        self._analysts = Analysts(silent, desk.features, lambda *_: ())
+        self._analysts = Analysts(silent, desk.features, desk.rollout, lambda *_: ())
         self._handlers = {kind: each for kind, each in self._analysts.handlers().items() if kind is not ClockTicked}
 
     def apply(self, event: Event) -> None:

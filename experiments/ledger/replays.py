@@ -43,6 +43,11 @@ def replay_coalitions(
             f"{run.folder}: a screen that also votes cannot be silenced if votes are weighted or calibrated; replay the"
             f" book without {book.analysts.screen} in analysts.models, or with equal and uncalibrated votes"
         )
+    if book.rollout.candidates:
+        raise BookError(
+            f"{run.folder}: the voters change during a rollout, so they have no fixed shares; replay the book without"
+            " rollout.candidates"
+        )
     order = list(dict.fromkeys((NOBODY, *wanted)))
     results: dict[Silent, Played] = {}
     with closing(_play_all(book, _sources(run, archive), order, workers)) as plays:

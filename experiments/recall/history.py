@@ -21,6 +21,7 @@ from quorum.replay.log import NoLog
 from quorum.replay.settings import Progress
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book, ConsensusSettings
+from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import PricePart, VerdictRequested
 from quorum.strategies.runtime import REPLAY
@@ -85,6 +86,7 @@ def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]
         book,
         analysts=replace(book.analysts, models=book.analysts.models[:1], screen="", mask=False),
         consensus=ConsensusSettings(agree=1),
+        rollout=RolloutSettings(),
         strategy=replace(book.strategy, rule="none", settings={}),
         risk=replace(book.risk, code=None),
     )

@@ -23,9 +23,9 @@ from quorum.agents.bulk.layout import KEEP, REFUSED, Answers, Ask, Notes
 from quorum.agents.consensus import Consensus
 from quorum.agents.frame import BAR, MAX_NUMBER, QUOTE, TRADE, kind_name
 from quorum.agents.outcomes.agent import Outcomes, predicts
+from quorum.agents.rules.crossing import bias_of
 from quorum.agents.rules.records import Shown
 from quorum.agents.rules.seen import Observation
-from quorum.agents.strategy import bias_of
 from quorum.connectors.files.unpacking import file_lines
 from quorum.replay.archive.files import Place
 from quorum.replay.cassette.gateway import parameters_of, readdress
@@ -234,7 +234,7 @@ def answers_to(
 def can_apply(book: Book) -> bool:
     """Return whether a question depends only on the market, ends before the next, and matters to no breaker."""
     analysts = book.analysts
-    if book.questions_depend_on_trades or book.consensus.learns or analysts.screen:
+    if book.questions_depend_on_trades or book.consensus.learns or analysts.screen or book.rollout.candidates:
         return False
     is_watched = book.breakers.uses(("failed_verdicts", "disagreement", "data_gap"))  # the last checks at every tick
     return bool(analysts.models) and analysts.deadline_s <= analysts.every_min * 60 and not is_watched
@@ -266,7 +266,7 @@ class _Reader:
     """Converts requests into recorded questions."""
 
     def __init__(self, book: Book, recorded: RecordedVerdicts) -> None:
-        self._book, self._recorded, self._consensus = book, recorded, Consensus(book)
+        self._book, self._recorded, self._consensus = book, recorded, Consensus(book, lambda _: book.asked)
         self._parameters = parameters_of(book)
         self._index = {instrument.id: k for k, instrument in enumerate(book.instruments)}
         self._models = list(book.analysts.models)

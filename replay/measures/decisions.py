@@ -47,6 +47,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.lessons import LessonApproved, LessonDismissed
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
 LISTED = 100
@@ -72,6 +73,8 @@ COMMANDS = (
     RulesChanged,
     LessonApproved,
     LessonDismissed,
+    PromotionRequested,
+    DemotionRequested,
 )
 Command = (
     BookPaused
@@ -86,6 +89,8 @@ Command = (
     | RulesChanged
     | LessonApproved
     | LessonDismissed
+    | PromotionRequested
+    | DemotionRequested
 )
 SignalEvent = NewsVetted | NewsDiscarded | NewsFlagged | ConsensusReached | ConsensusFailed | QuestionScreened
 Ruling = TradeApproved | TradeRejected | BreakerTripped | BreakerReset | ConfirmationRequested

@@ -10,7 +10,7 @@ import numpy as np
 
 from quorum.replay.timeline.describe import describe
 from quorum.replay.timeline.market import Candles
-from quorum.replay.timeline.projection import level_of
+from quorum.replay.timeline.resting import level_of
 from quorum.replay.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import EquityMarked

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorum.agents.consensus import takes_side
+from quorum.agents.rollout.record import accuracy_of
 from quorum.replay.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
@@ -20,6 +21,7 @@ from quorum.schemas.events import (
     market,
     operations,
     placements,
+    rollout,
     texts,
     trades,
     verdicts,
@@ -27,6 +29,13 @@ from quorum.schemas.events import (
 from quorum.schemas.events.market import FundingSettled
 
 MAX_CHARS = 400
+STAGES: dict[rollout.Stage, str] = {
+    "shadow": "is asked, but has no vote",
+    "share": "votes on a share of the questions",
+    "full": "votes on every question",
+    "stopped": "is no longer asked",
+    "removed": "is no longer a candidate",
+}
 _NO_SIGNAL = {
     "disagreement": "the models disagree",
     "no_quorum": "too few models answered",
@@ -166,6 +175,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.NewsFlagged: lambda e: f"A text from {e.source} was withheld: {_FLAGGED[e.reason]} ({e.claim})",
     verdicts.VerdictRequested: lambda e: (
         f"{e.model} was asked about {e.instrument} {'because of news' if e.trigger == 'news' else 'on schedule'}"
+        + (", without a vote" if e.shadow else "")
     ),
     verdicts.VerdictGiven: _verdict,
     verdicts.VerdictFailed: lambda e: _with(f"{e.model} gave no answer ({_words(e.reason)})", e.detail),
@@ -176,6 +186,10 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]} ({', '.join(map(_vote, e.votes))})"
     ),
     decisions.QuestionScreened: lambda e: f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked",
+    rollout.CandidateScored: lambda e: (
+        f"After {e.standing.outcomes:,} outcomes, {e.model} has {accuracy_of(e.standing)}"
+    ),
+    rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
     decisions.RegimeAssessed: lambda e: f"The market in {e.instrument} turned {e.regime}",
     decisions.PositionWanted: _wanted,
     decisions.TradeProposed: _proposal,

@@ -9,13 +9,13 @@ from typing import Any, get_args
 
 from msgspec.structs import replace
 
-from quorum.agents.consensus import electorate
+from quorum.agents.consensus import electorate, is_voided
 from quorum.agents.rules.limits import fall_pct
 from quorum.agents.rules.margin import Holding, liquidation_price
 from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract, to_cent
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.replay.timeline.market import Market
-from quorum.replay.timeline.resting import Placed, resting, track
+from quorum.replay.timeline.resting import Placed, level_of, resting, track
 from quorum.replay.timeline.state import (
     BookState,
     InstrumentState,
@@ -31,6 +31,7 @@ from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations, verdicts
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.events.predictions import PredictionExpired
+from quorum.schemas.events.rollout import ModelStageChanged
 
 
 class Projection:
@@ -250,6 +251,8 @@ class Projection:
         self._flagged.pop(event.text, None)
 
     def on_verdict_requested(self, event: verdicts.VerdictRequested) -> None:
+        if event.shadow:
+            return
         asked = self._questions.get(event.question)
         self._questions[event.question] = OpenQuestion(
             request=asked.request if asked else event.id,
@@ -269,6 +272,9 @@ class Projection:
         self._votes[event.instrument] = event
         if isinstance(event, decisions.ConsensusReached):
             self._signals[event.instrument] = event
+
+    def on_model_stage_changed(self, event: ModelStageChanged) -> None:
+        self._signals = {name: each for name, each in self._signals.items() if not is_voided(each, event)}
 
     def on_position_wanted(self, event: decisions.PositionWanted) -> None:
         self._wanted[event.instrument] = event
@@ -357,14 +363,6 @@ class Projection:
             self._peak = float(event.equity)  # all that is known of the time before the first price
 
 
-def level_of(order: execution.OrderRequested, entry_price: Decimal | None) -> Decimal | None:
-    """Return an order's limit or trigger price. `entry_price` is the first fill of the entry that it protects."""
-    if order.trigger_distance is None or entry_price is None:
-        return order.trigger_price or order.limit_price
-    is_above = (order.side == "buy") == (order.role == "stop")
-    return plain((add if is_above else subtract)(entry_price, order.trigger_distance))
-
-
 _MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed
 _HANDLERS: dict[type[Event], Callable[[Projection, Any], None]] = {
     lifecycle.BookChanged: Projection.on_book_changed,
@@ -381,6 +379,7 @@ _HANDLERS: dict[type[Event], Callable[[Projection, Any], None]] = {
     verdicts.VerdictGiven: Projection.on_verdict,
     verdicts.VerdictFailed: Projection.on_verdict,
     **dict.fromkeys(get_args(QuestionEnd), Projection.on_question_ended),
+    ModelStageChanged: Projection.on_model_stage_changed,
     decisions.PositionWanted: Projection.on_position_wanted,
     PredictionExpired: Projection.on_prediction_expired,
     decisions.RuleFailed: Projection.on_rule_failed,

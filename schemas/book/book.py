@@ -24,6 +24,7 @@ from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC
 from quorum.schemas.book.lessons import LessonSettings
 from quorum.schemas.book.memory import RagSettings
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.book.settings import (
     MANY,
     Amount,
@@ -309,6 +310,7 @@ class Book(Section, frozen=True, kw_only=True):
     text: TextSettings = TextSettings()
     analysts: AnalystSettings = AnalystSettings()
     consensus: ConsensusSettings = ConsensusSettings()
+    rollout: RolloutSettings = RolloutSettings()
     outcomes: OutcomeSettings = OutcomeSettings()
     strategy: StrategySettings = StrategySettings()
     exits: ExitSettings = ExitSettings()
@@ -353,9 +355,9 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def asked(self) -> tuple[str, ...]:
-        """Names of the models to ask, the screen first."""
-        first = (self.analysts.screen,) if self.analysts.screen else ()
-        return tuple(dict.fromkeys((*first, *self.analysts.models)))
+        """Names of the models to ask, the screen first and the candidates last."""
+        names = self.analysts.screen, *self.analysts.models, *(each.model for each in self.rollout.candidates)
+        return tuple(dict.fromkeys(filter(None, names)))
 
     @property
     def asks_outside(self) -> bool:

@@ -214,6 +214,7 @@ def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if book.consensus.fallback and book.consensus.fallback not in asked:
         yield "consensus.fallback", f"model {book.consensus.fallback!r} is not in `analysts.models`"
     yield from _screen_contradictions(book)
+    yield from _rollout_contradictions(book)
     yield from _model_contradictions(book)
     yield from _file_contradictions(book)
     for wrong in book.analysts.prompt.wrong() if book.analysts.prompt else ():
@@ -238,6 +239,23 @@ def _screen_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         )
     if settings.screen_deadline_s >= settings.deadline_s:
         yield "analysts.screen_deadline_s", "must be shorter than deadline_s, which it is a part of"
+
+
+def _rollout_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    taken = [*book.analysts.models, book.analysts.screen]
+    for i, each in enumerate(book.rollout.candidates):
+        field, name, seat = f"rollout.candidates[{i}]", each.model, each.replaces
+        if name not in book.models:
+            yield f"{field}.model", f"model {name!r} is not in `models`"
+        elif name in taken:
+            yield f"{field}.model", f"{name!r} is asked already; list it once, as a voter or as a candidate"
+        elif book.models[name].is_hosted and name not in book.budget.models:
+            yield f"budget.models.{name}", "is required, or the candidate could spend what the voters need"
+        if seat not in book.analysts.models:
+            yield f"{field}.replaces", f"model {seat!r} is not in `analysts.models`"
+        if seat in (book.analysts.screen, book.consensus.fallback):
+            yield f"{field}.replaces", f"{seat!r} is the screen or the fallback; choose another voter's seat"
+        taken.append(name)
 
 
 def _file_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -105,6 +105,8 @@ class VerdictRequested(Event, frozen=True, kw_only=True):
     """Hash of the canonical encoding of `prompt`. Recorded answers are found by model, parameters and this hash."""
     deadline_at: Time
     trigger: Literal["cadence", "news"]
+    shadow: bool = False
+    """The answer is measured, but not counted in the vote."""
 
 
 class VerdictGiven(Event, frozen=True, kw_only=True):

@@ -253,7 +253,7 @@ def test_the_outcome_does_not_depend_on_the_order_of_the_answers(agree: int, fal
     for ballot in product(kinds_, repeat=3):
         outcomes = set()
         for order in permutations(range(3)):
-            consensus = Consensus(scene.desk.book)
+            consensus = Consensus(scene.desk.book, scene.desk.rollout.voters)
             for request in requests:
                 consensus.on_verdict_requested(request)
             answers = [answer(requests[i], ballot[i]) for i in order if ballot[i] != "silent"]

@@ -31,6 +31,7 @@ from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderE
 from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, ReviewRequested
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import TOPIC_OF, TOPICS
@@ -84,6 +85,8 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (ReviewRequested, ORDER),
     (LessonApproved, ORDER | {"lesson": "l"}),
     (LessonDismissed, ORDER | {"lesson": "l"}),
+    (PromotionRequested, ORDER | {"model": "m"}),
+    (DemotionRequested, ORDER | {"model": "m"}),
     (RulesChanged, ORDER | {"changes": {"no_such_limit": 1.0}}),
 )
 """One event of each input type. None matches a request or order of the book, which must tolerate that."""

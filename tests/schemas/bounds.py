@@ -15,12 +15,13 @@ from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.lessons import LessonProposed, Sample
+from quorum.schemas.events.rollout import CandidateScored, Standing
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.samples import full
 
-PARTS: dict[type[Record], tuple[type[Event], str, int]] = {
+PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
     Vote: (ConsensusFailed, "votes", 1),
     Clamp: (TradeApproved, "clamps", 0),
     Checked: (TradeApproved, "checks", 0),
@@ -28,11 +29,12 @@ PARTS: dict[type[Record], tuple[type[Event], str, int]] = {
     Neighbour: (TradesRecalled, "neighbours", 0),
     PastBar: (HistoryGiven, "bars", 0),
     Sample: (LessonProposed, "samples", 0),
+    Standing: (CandidateScored, "standing", None),
     InstructionPart: (VerdictRequested, "prompt", 0),
     PricePart: (VerdictRequested, "prompt", 1),
     TextPart: (VerdictRequested, "prompt", 3),
 }
-"""Location of each part in a golden event: event type, field and index."""
+"""Location of each part in a golden event: event type, field and, in a list, index."""
 RECORDS: dict[str, type[Record]] = {kind.__name__: kind for kind in (*EVENT_TYPES, *PARTS)}
 
 NUMBERS = {
@@ -66,6 +68,7 @@ NUMBERS = {
         ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
         TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
+        Standing.outcomes Standing.drawdown Standing.lag Standing.rounds Standing.missed
         LossesSearched.tried LossesSearched.tested LossesSearched.passed
         TweetPosted.followers TweetPosted.retweets SentimentMeasured.tweets SentimentMeasured.news
         VerdictGiven.prompt_tokens VerdictGiven.reply_tokens VerdictGiven.latency_ms VerdictFailed.latency_ms
@@ -78,7 +81,7 @@ NUMBERS = {
         JournalProcessed.bars_needed SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
     "0 to 1": """
-        LessonProposed.p_value
+        LessonProposed.p_value Standing.accuracy Standing.low Standing.high Standing.one_sided
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         TradeProposed.confidence
         Vote.confidence QuestionScreened.confidence TradeProposed.conviction OutcomeMeasured.confidence
@@ -102,7 +105,7 @@ NUMBERS = {
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """
-        Sample.mean_pct Sample.others_mean_pct
+        Sample.mean_pct Sample.others_mean_pct Standing.lead
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
         TradeClosed.return_pct Neighbour.return_pct""",
@@ -162,6 +165,8 @@ MULTILINE = {
         InstructionPart.text TextPart.text""",
     2_000: """
         LessonApproved.reason LessonDismissed.reason RulesChanged.reason NoticeQueued.text
+        PromotionRequested.reason DemotionRequested.reason CandidateScored.objection ModelStageChanged.reason
+        LessonApproved.reason LessonDismissed.reason RulesChanged.reason
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
@@ -207,6 +212,9 @@ MAY_BE_EMPTY = """
     ReviewRequested.deployment ReviewRequested.signature LessonApplied.operator
     LessonApproved.reason LessonApproved.deployment LessonApproved.signature
     LessonDismissed.reason LessonDismissed.deployment LessonDismissed.signature
+    PromotionRequested.reason PromotionRequested.deployment PromotionRequested.signature
+    DemotionRequested.reason DemotionRequested.deployment DemotionRequested.signature
+    CandidateScored.objection ModelStageChanged.version ModelStageChanged.reason ModelStageChanged.operator
     TradeWithdrawn.reason TradeWithdrawn.deployment TradeWithdrawn.signature
     TradeProposed.request TradeApproved.request TradeRejected.request ConfirmationRequested.request"""
 
@@ -225,7 +233,8 @@ def fields_of(*kinds: type) -> list[str]:
 def part_of(kind: type[Record]) -> Record:
     if kind in PARTS:
         event, field, index = PARTS[kind]
-        part = getattr(full(event), field)[index]
+        value = getattr(full(event), field)
+        part = value if index is None else value[index]
         assert type(part) is kind
         return part
     assert issubclass(kind, Event)
@@ -240,6 +249,8 @@ def changed(path: str, value: object) -> tuple[Event, str]:
     if isinstance(part, Event):
         return part, field
     kind, list_field, index = PARTS[record]
+    if index is None:
+        return msgspec.structs.replace(full(kind), **{list_field: part}), f"{list_field}.{field}"
     parts = list(getattr(full(kind), list_field))
     parts[index] = part
     return msgspec.structs.replace(full(kind), **{list_field: tuple(parts)}), f"{list_field}[{index}].{field}"

@@ -1,0 +1,267 @@
+"""Decides who votes on a question. A candidate goes from shadow mode to a share of the questions to a full vote.
+
+A candidate votes in the seat of another model, so the size of the vote never changes. Whichever of the two does not
+vote is still asked: they are compared on the same questions, and a demotion gives the seat back at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from hashlib import sha256
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from quorum.agents import features as f
+from quorum.agents.agent import NEVER, Agent, Handler, State
+from quorum.agents.features import Features
+from quorum.agents.rollout.record import MAX_MISSED_IN_A_ROW, TrackRecord, accuracy_of, deterioration, objection
+from quorum.agents.rollout.rounds import Question, Round
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.rollout import (
+    VOTING,
+    CandidateScored,
+    DemotionRequested,
+    ModelStageChanged,
+    PromotionRequested,
+    Stage,
+)
+from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.schemas.fields import as_name
+
+NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
+
+
+class Trial(msgspec.Struct, kw_only=True):
+    """A candidate's stage and record."""
+
+    version: str
+    stage: Stage = "shadow"
+    record: TrackRecord = msgspec.field(default_factory=TrackRecord)
+    in_stage: int = 0
+    """Outcomes since the stage began."""
+    round: Round | None = None
+    is_announced: bool = False
+    """Whether operators have been alerted that it may leave this stage."""
+    restart: str = ""
+    """Why new settings start the trial again. It is set only until their `BookChanged` is handled."""
+
+
+class RolloutState(State, kw_only=True):
+    """`due` is the time at which the next round closes."""
+
+    trials: dict[str, Trial]
+
+
+class Rollout(Agent[RolloutState]):
+    """Measures candidates, and moves them between stages."""
+
+    name = "rollout"
+
+    def __init__(self, book: Book, features: Features) -> None:
+        """Start every candidate in shadow mode."""
+        self._settings, self._features = book.rollout, features
+        self._seats = {each.model: each.replaces for each in book.rollout.candidates}
+        super().__init__(book, RolloutState(trials={}))
+        self._others = tuple([name for name in book.analysts.models if name != book.analysts.screen])
+        self._restored()
+
+    def _restored(self) -> None:
+        for name in self._seats:
+            self.state.trials.setdefault(name, Trial(version=version_of(self.book, name)))
+
+    def adapt(self, before: Book) -> None:
+        """Mark the trials that start again, and drop rounds about instruments that have left the book."""
+        trials, known = self.state.trials, [each.model for each in before.rollout.candidates]
+        for name in self._seats:
+            if name not in known:
+                trials[name].restart = "it was added to the book"
+            elif terms_of(before, name) != terms_of(self.book, name):
+                trials[name].restart = "the model, its seat, its prompt or the horizon has changed"
+        for trial in trials.values():
+            if trial.round and any(each.instrument not in self.index_of for each in trial.round.questions.values()):
+                trial.round = None
+
+    def handlers(self) -> Mapping[type[Event], Handler]:
+        """Return handlers for commands and new settings and, with candidates, for questions, verdicts and the clock."""
+        measuring: dict[type[Event], Handler] = {
+            VerdictRequested: self.on_verdict_requested,
+            VerdictGiven: self.on_verdict_given,
+            ClockTicked: self.on_clock_ticked,
+        }
+        return {
+            PromotionRequested: self.on_promotion_requested,
+            DemotionRequested: self.on_demotion_requested,
+            BookChanged: self.on_book_changed,
+            **(measuring if self._seats else {}),
+        }
+
+    # Seats
+
+    def voters(self, question: str) -> tuple[str, ...]:
+        """Return who votes on a question, in the order of `analysts.models`."""
+        holders = {seat: name for name, seat in self._seats.items() if self._votes_on(name, question)}
+        return tuple([holders.get(seat, seat) for seat in self.book.analysts.models])
+
+    def is_shadow(self, model: str, question: str) -> bool:
+        """Return whether a model is only measured on a question."""
+        return (model in self._seats or model in self._seats.values()) and model not in self.voters(question)
+
+    def requests(self, draft: VerdictRequested) -> list[VerdictRequested]:
+        """Return a question's request to every model but the screen, marked if its answer will not be counted."""
+        if not self._seats:
+            return [replace(draft, model=name) for name in self._others]
+        asked = [*self._others, *(name for name in self._seats if self.state.trials[name].stage != "stopped")]
+        voters = self.voters(draft.question)
+        return [replace(draft, model=name, shadow=name not in voters) for name in asked]
+
+    def _votes_on(self, model: str, question: str) -> bool:
+        stage = self.state.trials[model].stage
+        if stage != "share":
+            return stage == "full"
+        return int.from_bytes(sha256(f"{model}/{question}".encode()).digest()[:4]) % 100 < self._settings.share_pct
+
+    def incumbent(self, model: str) -> str:
+        """Return the model that a candidate must beat: the latest earlier one with a full vote in its seat."""
+        seat, names = self._seats[model], list(self._seats)
+        earlier = [name for name in names[: names.index(model)] if self._seats[name] == seat]
+        return next((name for name in reversed(earlier) if self.state.trials[name].stage == "full"), seat)
+
+    # Measuring
+
+    def on_verdict_requested(self, event: VerdictRequested) -> Iterable[Event]:
+        """Open a candidate's round, or add a question to one that has just begun."""
+        trial, now = self.state.trials.get(event.model), event.observed_at
+        if trial is None:
+            return ()
+        if trial.round is None:
+            ends_at = now + self._settings.horizon_min * NS_PER_MIN
+            trial.round = Round(incumbent=self.incumbent(event.model), deadline_at=event.deadline_at, ends_at=ends_at)
+        elif now >= trial.round.deadline_at:
+            return ()
+        trial.round.questions[event.question] = Question(event.instrument, event.deadline_at)
+        self._reset_due()
+        return ()
+
+    def on_verdict_given(self, event: VerdictGiven) -> Iterable[Event]:
+        """Record the answer of a candidate or an incumbent."""
+        for name, trial in self.state.trials.items():
+            if trial.round and event.model in (name, trial.round.incumbent):
+                trial.round.note(event, self._price)
+        self._reset_due()
+        return ()
+
+    def on_clock_ticked(self, event: ClockTicked) -> list[Event]:
+        """Close the rounds that are over, and act on the new records."""
+        answers: list[Event] = []
+        if event.observed_at >= self.state.due:
+            for name, trial in self.state.trials.items():
+                if trial.round and trial.round.due <= event.observed_at:
+                    answers += self._close(event, name, trial, trial.round)
+            self._reset_due()
+        return answers
+
+    def _close(self, cause: Event, name: str, trial: Trial, ended: Round) -> Iterator[Event]:
+        record, trial.round = trial.record, None
+        has_answered = ended.answered_by(name)
+        if has_answered or ended.answered_by(ended.incumbent):
+            record.attend(has_answered=has_answered)
+        trial.in_stage += record.add(ended.outcomes(name, self._price))
+        standing, against = record.standing(), self.objection(name)
+        fields: dict[str, Any] = {"model": name, "incumbent": ended.incumbent, "stage": trial.stage}
+        yield self.emit(CandidateScored, cause, **fields, standing=standing, objection=against)
+        if trial.stage in VOTING and (worse := deterioration(record, self._settings)):
+            yield from self._demote(cause, name, "shadow", worse)
+            trial.record = TrackRecord()  # its good past says nothing about what it has become
+        elif trial.stage in VOTING and record.missed_in_a_row >= MAX_MISSED_IN_A_ROW:
+            yield from self._demote(
+                cause, name, "shadow", f"it gave no answer in {MAX_MISSED_IN_A_ROW} rounds in a row"
+            )
+        elif standing.high < self._settings.min_accuracy:
+            bar = f"{self._settings.min_accuracy:.1%}"
+            yield from self._demote(cause, name, "stopped", f"{accuracy_of(standing)} is clearly below {bar}")
+        elif not against and self._settings.auto_promote:
+            yield self._move(cause, name, NEXT[trial.stage], f"{accuracy_of(standing)} allows it")
+        elif not against and not trial.is_announced:
+            trial.is_announced = True
+            text = f"{name} may be promoted; see `quorum model status {self.book.name}`"
+            yield self.emit(AlertRaised, cause, severity="info", text=text)
+
+    def objection(self, model: str) -> str:
+        """Return why a candidate cannot be promoted now, or an empty string."""
+        trial = self.state.trials[model]
+        if trial.stage not in NEXT:
+            return "it has a full vote" if trial.stage == "full" else "it was stopped"
+        return objection(trial.record, trial.in_stage, self._settings)
+
+    def _price(self, instrument: str) -> float:
+        price: float = self._features.state.rows.item(self.index_of[instrument], f.PRICE)
+        return price
+
+    def _reset_due(self) -> None:
+        self.state.due = min([trial.round.due for trial in self.state.trials.values() if trial.round], default=NEVER)
+
+    # Stages
+
+    def on_promotion_requested(self, event: PromotionRequested) -> list[Event]:
+        """Promote a candidate by one stage, if its record allows it."""
+        if reason := self._unknown(event.model) or self.objection(event.model):
+            return [self._refuse(event, f"{event.model} cannot be promoted: {reason}")]
+        stage = NEXT[self.state.trials[event.model].stage]
+        return [self._move(event, event.model, stage, event.reason, event.operator)]
+
+    def on_demotion_requested(self, event: DemotionRequested) -> list[Event]:
+        """Return a candidate to shadow mode. It keeps its record."""
+        trial = self.state.trials.get(event.model)
+        if trial is None or trial.stage not in VOTING:
+            reason = self._unknown(event.model) or "it has no vote"
+            return [self._refuse(event, f"{event.model} cannot be demoted: {reason}")]
+        return [self._move(event, event.model, "shadow", event.reason, event.operator)]
+
+    def on_book_changed(self, event: BookChanged) -> Iterator[Event]:
+        """End the trials of removed candidates, and restart those of changed ones: a record belongs to one version."""
+        trials = self.state.trials
+        for name, trial in list(trials.items()):
+            if name not in self._seats:
+                yield self._move(event, name, "removed", "it is no longer among rollout.candidates")
+                del trials[name]
+            elif trial.restart:
+                trials[name] = Trial(version=version_of(self.book, name))
+                yield self._move(event, name, "shadow", trial.restart)
+        self._reset_due()
+
+    def _demote(self, cause: Event, name: str, stage: Stage, reason: str) -> Iterator[Event]:
+        yield self._move(cause, name, stage, reason)
+        fate = "is no longer asked" if stage == "stopped" else "has lost its vote"
+        yield self.emit(AlertRaised, cause, severity="warning", text=f"{name} {fate}: {reason}")
+
+    def _move(self, cause: Event, name: str, stage: Stage, reason: str, operator: str = "") -> Event:
+        trial = self.state.trials[name]
+        trial.stage, trial.in_stage, trial.is_announced = stage, 0, False
+        fields: dict[str, Any] = {"model": name, "version": trial.version, "standing": trial.record.standing()}
+        return self.emit(ModelStageChanged, cause, **fields, stage=stage, reason=reason, operator=operator)
+
+    def _unknown(self, model: str) -> str:
+        return "" if model in self._seats else "it is not among rollout.candidates"
+
+    def _refuse(self, command: Event, text: str) -> Event:
+        return self.emit(AlertRaised, command, severity="warning", text=text, refuses=command.id)
+
+
+def version_of(book: Book, name: str) -> str:
+    """Return what identifies a model: the digest of its file, or else its provider's name for it, or its kind."""
+    model = book.models[name]
+    return model.file.sha256 if model.file else as_name(model.model_id or model.kind)
+
+
+def terms_of(book: Book, name: str) -> tuple[object, ...]:
+    """Return what a candidate's record depends on. If any of it changes, the record is void."""
+    model, analysts = book.models[name], book.analysts
+    seat = next(each.replaces for each in book.rollout.candidates if each.model == name)
+    steering = model.kind, version_of(book, name), model.endpoint, model.temperature
+    return *steering, seat, analysts.prompt_version, analysts.prompt, analysts.mask, book.rollout.horizon_min

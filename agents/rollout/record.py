@@ -1,0 +1,123 @@
+"""A candidate's record, and the rules that read it: when it may be promoted, and when it is demoted or stopped."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import sqrt
+
+import msgspec
+
+from quorum.agents.rules.accuracy import WHOLE
+from quorum.agents.series.exact import log
+from quorum.schemas.book.rollout import RolloutSettings
+from quorum.schemas.events.rollout import Standing
+
+ALPHA = 0.05
+MIXING = 10.0
+"""Makes the interval narrowest, compared with a fixed sample's, at about 300 outcomes."""
+MAX_MISSED_PCT = 5
+MAX_MISSED_IN_A_ROW = 3
+
+
+def margin_of(outcomes: int) -> float:
+    """Return half the width of an interval that covers a mean accuracy at all times at once, with 95 % probability.
+
+    A fixed-sample interval would be wrong here: checked after every outcome, it sooner or later passes a coin. This is
+    the normal mixture boundary (Robbins 1970; Howard et al. 2021, Time-uniform confidence sequences, eq. 14).
+    """
+    variance = outcomes / 4 + MIXING
+    return sqrt(variance * log(variance / (MIXING * ALPHA * ALPHA))) / outcomes if outcomes else 1.0
+
+
+class Outcome(msgspec.Struct, frozen=True):
+    """One question's answers and the move that followed: 1 is BUY or up, -1 is SELL or down, 0 is neither."""
+
+    side: int
+    move: int
+    incumbent_gain: int
+    """1 if the incumbent was right, -1 if it was wrong."""
+
+
+class TrackRecord(msgspec.Struct, kw_only=True):
+    """Sums over rounds. A round counts once, however many instruments it covers, because they move together."""
+
+    outcomes: int = 0
+    hits: float = 0.0
+    rises: float = 0.0
+    lead: float = 0.0
+    drawdown: float = 0.0
+    lag: float = 0.0
+    rounds: int = 0
+    missed: int = 0
+    missed_in_a_row: int = 0
+
+    def add(self, results: Sequence[Outcome]) -> bool:
+        """Count a round's results. Return whether it was an outcome: the candidate took a side, and the price moved."""
+        gains = [each.side * each.move for each in results]
+        contested = [(gain, each.incumbent_gain) for gain, each in zip(gains, results, strict=True)]
+        if leads := [own - other for own, other in contested if own or other]:
+            lead = sum(leads, WHOLE) / (2 * len(leads))
+            self.lead += lead
+            self.lag = max(0.0, self.lag - lead)
+        moves = [each.move for each in results if each.side and each.move]
+        if moves:
+            self.outcomes += 1
+            self.hits += gains.count(1) / len(moves)
+            self.rises += moves.count(1) / len(moves)
+            self.drawdown = max(0.0, self.drawdown - sum(gains, WHOLE) / len(moves))
+        return bool(moves)
+
+    def attend(self, *, has_answered: bool) -> None:
+        """Count a round in which either model answered. An outage that silences both is not the candidate's fault."""
+        self.rounds += 1
+        self.missed += not has_answered
+        self.missed_in_a_row = 0 if has_answered else self.missed_in_a_row + 1
+
+    def standing(self) -> Standing:
+        """Return the record as events show it."""
+        accuracy, rises = (total / self.outcomes if self.outcomes else 0.5 for total in (self.hits, self.rises))
+        margin = margin_of(self.outcomes)
+        return Standing(
+            outcomes=self.outcomes,
+            accuracy=accuracy,
+            low=max(0.0, accuracy - margin),
+            high=min(1.0, accuracy + margin),
+            one_sided=max(rises, 1.0 - rises),
+            lead=self.lead,
+            drawdown=self.drawdown,
+            lag=self.lag,
+            rounds=self.rounds,
+            missed=self.missed,
+        )
+
+
+def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> str:
+    """Return why a candidate with `in_stage` outcomes in its stage cannot be promoted, or an empty string."""
+    now = record.standing()
+    rules = (
+        (in_stage < settings.min_outcomes, f"it has {in_stage} of the {settings.min_outcomes} outcomes a stage needs"),
+        (now.low <= settings.min_accuracy, f"{accuracy_of(now)} is not clearly above {settings.min_accuracy:.1%}"),
+        (now.low <= now.one_sided, f"{accuracy_of(now)} is not clearly above a constant answer's {now.one_sided:.1%}"),
+        (now.lead < 0.0, f"it is {-now.lead:.1f} outcomes behind the incumbent on the same questions"),
+        (
+            2 * max(now.drawdown, now.lag) > settings.max_drawdown,
+            f"it is {max(now.drawdown, now.lag):.1f} outcomes below its best, over half of rollout.max_drawdown",
+        ),
+        (100 * now.missed > MAX_MISSED_PCT * now.rounds, f"it gave no answer in {now.missed} of {now.rounds} rounds"),
+        (record.missed_in_a_row > 0, "it gave no answer in the last round"),
+    )
+    return next((reason for is_broken, reason in rules if is_broken), "")
+
+
+def deterioration(record: TrackRecord, settings: RolloutSettings) -> str:
+    """Return how a candidate has got too much worse to vote, or an empty string. Both tests are Page's CUSUM."""
+    if record.drawdown >= settings.max_drawdown:
+        return f"since its best, it has been wrong {record.drawdown:.0f} more times than right"
+    if record.lag >= settings.max_drawdown:
+        return f"since its best, it has lost {record.lag:.0f} outcomes to the incumbent"
+    return ""
+
+
+def accuracy_of(standing: Standing) -> str:
+    """Return the accuracy with its interval, in words."""
+    return f"an accuracy of {standing.accuracy:.1%} ({standing.low:.1%} to {standing.high:.1%})"

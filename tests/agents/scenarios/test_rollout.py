@@ -1,0 +1,294 @@
+"""A candidate for the seat of m0 earns its vote, loses it, or is stopped. The market zigzags predictably."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+import numpy as np
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.rollout.record import Outcome, TrackRecord, margin_of
+from quorum.agents.running import RunningBook
+from quorum.replay.timeline.describe import describe
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book, settings_of
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.control import BookChangeRequested
+from quorum.schemas.events.decisions import BreakerTripped, ConsensusFailed, ConsensusReached, TradeProposed
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.rollout import CandidateScored, DemotionRequested, ModelStageChanged, PromotionRequested
+from quorum.schemas.events.verdicts import VerdictRequested
+from tests.agents.answers import no_verdict, verdict
+from tests.agents.builders import BTC, ETH, bar, clock, make_book, make_input
+from tests.agents.scene import all_of, only
+
+Habit = Callable[[int], str | None]
+"""A model's answer in a step, or None if it fails."""
+STEP = 15
+
+
+def right(step: int) -> str:
+    return "BUY" if step % 2 == 0 else "SELL"
+
+
+def wrong(step: int) -> str:
+    return right(step + 1)
+
+
+def holds(step: int) -> str:
+    return "HOLD"
+
+
+def fails(step: int) -> None:
+    return None
+
+
+def book_of(*instruments: str, rollout: dict[str, Any] | None = None, **sections: Any) -> Book:
+    settings = {"candidates": [{"model": "new", "replaces": "m0"}], "horizon_min": STEP, "min_outcomes": 30}
+    book = make_book(instruments or (BTC,), **(sections | {"models": 3}))
+    models = {name: {"kind": "trend"} for name in ("m0", "m1", "m2", "new", "newer")} | sections.get("models", {})
+    settings |= {"max_drawdown": 6} | (rollout or {})
+    return parse_book(msgspec.to_builtins(book) | {"models": models, "rollout": settings})
+
+
+class Session:
+    """A running book that is asked every 15 minutes. It is restored from its snapshot after every step."""
+
+    def __init__(self, book: Book, price: Callable[[int], float] = lambda step: 100.0 + step % 2) -> None:
+        self.running, self.step, self.emitted, self._price = RunningBook("book", book), 0, list[Event](), price
+        self.send(clock(-1))
+
+    def send(self, event: Event) -> list[Event]:
+        answers = list(self.running.process([event]))
+        self.emitted += answers
+        return answers
+
+    def ask(self) -> list[VerdictRequested]:
+        assert self.running.desk is not None
+        self.running.restore(self.running.snapshot())
+        for instrument in self.running.desk.book.instruments:
+            self.send(bar(self.step * STEP, self._price(self.step), key=instrument.id))
+        self.step += 1
+        return all_of(VerdictRequested, self.send(clock((self.step - 1) * STEP)))
+
+    def play(self, steps: int, **habits: Habit) -> list[Event]:
+        """Ask and answer. By default m1 is right and the others hold, so whoever has the seat of m0 decides."""
+        first, habits = len(self.emitted), {"m1": right} | habits
+        for _ in range(steps):
+            for request in reversed(self.ask()):
+                action = habits.get(request.model, holds)(self.step - 1)
+                self.send(verdict(request, action) if action else no_verdict(request))
+        return self.emitted[first:]
+
+    def command(self, kind: type[Event], **fields: Any) -> list[Event]:
+        event = make_input(kind, (self.step - 1) * STEP, "book", operator="ann", **fields)
+        return self.send(replace(event, id=f"command-{len(self.emitted)}"))
+
+    def promote(self, model: str = "new") -> list[Event]:
+        return self.command(PromotionRequested, model=model)
+
+    def change(self, book: Book) -> list[Event]:
+        return self.command(BookChangeRequested, settings=settings_of(book))
+
+    @property
+    def bias(self) -> ConsensusReached | None:
+        assert self.running.desk is not None
+        return self.running.desk.strategy.state.votes[0]
+
+
+def with_full_vote(book: Book | None = None) -> Session:
+    session = Session(book or book_of())
+    for _ in range(2):
+        session.play(32, new=right)
+        only(ModelStageChanged, session.promote())
+    return session
+
+
+def stages(events: list[Event]) -> list[str]:
+    return [each.stage for each in all_of(ModelStageChanged, events)]
+
+
+def voters(events: list[Event]) -> list[list[str]]:
+    votes = [each for each in events if isinstance(each, ConsensusReached | ConsensusFailed)]
+    return [sorted(vote.model for vote in each.votes) for each in votes]
+
+
+@pytest.mark.parametrize("habit", [right, wrong, fails])
+def test_a_candidate_in_shadow_mode_changes_no_vote_no_trade_and_no_breaker(habit: Habit) -> None:
+    def decisions(book: Book) -> list[object]:
+        events = Session(book).play(12, m0=right, m2=wrong, new=habit)
+        return [
+            describe(each) for each in events if isinstance(each, ConsensusReached | TradeProposed | BreakerTripped)
+        ]
+
+    sections: dict[str, Any] = {
+        "consensus": {"weights": "accuracy"},
+        "breakers": {"max_failed_verdicts_pct": 10, "rate_window": 10},
+    }
+    alone = decisions(book_of(rollout={"candidates": []}, **sections))
+    assert len(alone) > 12
+    assert decisions(book_of(**sections)) == alone
+
+
+def test_a_good_candidate_goes_from_shadow_mode_to_a_share_to_a_full_vote() -> None:
+    session = Session(book_of())
+    session.play(30, new=right)
+    assert "it has 29 of the 30 outcomes" in only(AlertRaised, session.promote()).text
+    assert "new may be promoted" in only(AlertRaised, session.play(5, new=right)).text
+
+    step = only(ModelStageChanged, session.promote())
+    assert (step.stage, step.operator, step.standing.outcomes, step.standing.accuracy) == ("share", "ann", 34, 1.0)
+    assert only(AlertRaised, session.promote()).refuses  # a second click
+    shared = voters(session.play(200, new=right))
+    assert 25 < shared.count(["m1", "m2", "new"]) < 55
+    assert shared.count(["m1", "m2", "new"]) + shared.count(["m0", "m1", "m2"]) == 200
+
+    assert stages(session.promote()) == ["full"]
+    events = session.play(3, new=right)
+    assert voters(events) == 3 * [["m1", "m2", "new"]]
+    assert {each.model for each in all_of(VerdictRequested, events) if each.shadow} == {"m0"}
+
+
+def test_a_bad_candidate_is_stopped_and_no_longer_asked() -> None:
+    session = Session(book_of(rollout={"auto_promote": True}))
+    events = session.play(25, new=wrong)
+    assert stages(events) == ["stopped"]
+    assert all("new" not in each for each in voters(events))
+    assert [each.model for each in session.ask()] == ["m0", "m1", "m2"]
+    assert "it was stopped" in only(AlertRaised, session.promote()).text
+
+
+def test_a_candidate_that_deteriorates_is_demoted_at_its_drawdown_and_starts_again() -> None:
+    session = with_full_vote()
+    assert not stages(session.play(6, new=wrong))
+    events = session.play(2, new=right)
+    assert only(ModelStageChanged, events).standing.drawdown == 6
+    assert "new has lost its vote" in only(AlertRaised, events).text
+    assert voters(events) == 2 * [["m0", "m1", "m2"]]
+    assert all_of(CandidateScored, events)[-1].standing.outcomes == 1
+
+
+@pytest.mark.parametrize(("habit", "steps", "reason"), [(holds, 13, "to the incumbent"), (fails, 4, "no answer")])
+def test_a_candidate_that_falls_silent_loses_its_vote(habit: Habit, steps: int, reason: str) -> None:
+    session = with_full_vote()
+    assert not stages(session.play(steps - 1, new=habit, m0=right))
+    assert reason in only(ModelStageChanged, session.play(1, new=habit, m0=right)).reason
+
+
+def test_an_outage_of_all_models_demotes_nobody() -> None:
+    assert not stages(with_full_vote().play(10, new=fails, m0=fails))
+
+
+@pytest.mark.parametrize(
+    ("new", "m0", "price", "reason"),
+    [
+        (lambda _: "BUY", holds, lambda step: 100.0 + step, "a constant answer's 100.0%"),
+        (lambda step: right(step + (step % 4 > 1)), holds, None, "not clearly above 50.0%"),
+        (lambda step: right(step + (step % 9 == 0)), right, None, "behind the incumbent"),
+        (lambda step: right(step) if step % 9 else None, holds, None, "no answer in 7 of 59 rounds"),
+        (lambda step: right(step + (step > 54)), holds, None, "below its best"),
+    ],
+)
+def test_a_promotion_is_refused(new: Habit, m0: Habit, price: Callable[[int], float] | None, reason: str) -> None:
+    session = Session(book_of(), price) if price else Session(book_of())
+    session.play(60, new=new, m0=m0)
+    assert reason in only(AlertRaised, session.promote()).text
+
+
+def test_overlapping_horizons_and_more_instruments_add_no_outcomes() -> None:
+    book = book_of(BTC, ETH, rollout={"horizon_min": 3 * STEP})
+    last = all_of(CandidateScored, Session(book).play(31, new=right))[-1].standing
+    assert (last.outcomes, last.accuracy) == (10, 1.0)
+
+
+def test_a_late_answer_is_a_missed_one() -> None:
+    session = Session(book_of())
+    for request in session.ask():
+        session.send(verdict(request, "BUY", 1 if request.model == "new" else 0))
+    standing = only(CandidateScored, session.play(1)).standing
+    assert (standing.outcomes, standing.missed) == (0, 1)
+
+
+def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> None:
+    session = with_full_vote()
+    session.play(1, new=right)
+    assert session.bias
+    requests = {each.model: each for each in session.ask()}
+    session.send(verdict(requests["new"], "BUY"))
+    assert stages(session.command(DemotionRequested, model="new")) == ["shadow"]
+    assert not session.bias
+    events = session.send(verdict(requests["m1"], "BUY")) + session.send(verdict(requests["m2"], "HOLD"))
+    assert {vote.model: vote.failure for vote in only(ConsensusFailed, events).votes}["new"] == "lost its vote"
+    assert "it has no vote" in only(AlertRaised, session.command(DemotionRequested, model="new")).text
+
+
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        (book_of(models={"new": {"kind": "vader"}}), ["shadow"]),
+        (book_of(rollout={"horizon_min": 60}), ["shadow"]),
+        (book_of(analysts={"prompt_version": "v2"}), ["shadow"]),
+        (book_of(rollout={"candidates": [{"model": "new", "replaces": "m2"}]}), ["shadow"]),
+        (book_of(rollout={"candidates": []}), ["removed"]),
+        (book_of(rollout={"share_pct": 50}, models={"new": {"kind": "trend", "latency_ms": 5}}), []),
+    ],
+)
+def test_a_vote_belongs_to_one_version_in_one_seat(changed: Book, expected: list[str]) -> None:
+    session = with_full_vote()
+    session.play(1, new=right)
+    assert stages(session.change(changed)) == expected
+    assert (session.bias is None) == bool(expected)
+    assert ("new" in voters(session.play(1, new=right))[0]) != bool(expected)
+
+
+def test_the_next_version_must_beat_the_one_that_votes_and_hands_back_to_it() -> None:
+    session = with_full_vote()
+    both = [{"model": name, "replaces": "m0"} for name in ("new", "newer")]
+    assert stages(session.change(book_of(rollout={"candidates": both, "auto_promote": True}))) == ["shadow"]
+    events = session.play(70, new=right, newer=right)
+    assert {each.incumbent for each in all_of(CandidateScored, events) if each.model == "newer"} == {"new"}
+    assert (stages(events), voters(events)[-1]) == (["share", "full"], ["m1", "m2", "newer"])
+    assert voters(session.play(8, new=right, newer=wrong))[-1] == ["m1", "m2", "new"]
+
+
+def test_candidates_are_asked_only_after_the_screen() -> None:
+    session = Session(book_of(analysts={"screen": "m2"}))
+    [request] = session.ask()
+    asked = all_of(VerdictRequested, session.send(verdict(request, "BUY")))
+    assert [(each.model, each.shadow) for each in asked] == [("m0", False), ("m1", False), ("new", True)]
+
+
+@pytest.mark.parametrize(
+    ("candidate", "sections", "reason"),
+    [
+        ({"model": "nobody", "replaces": "m0"}, {}, "not in `models`"),
+        ({"model": "m1", "replaces": "m0"}, {}, "asked already"),
+        ({"model": "new", "replaces": "newer"}, {}, "not in `analysts.models`"),
+        ({"model": "new", "replaces": "m0"}, {"consensus": {"fallback": "m0"}}, "the screen or the fallback"),
+        ({"model": "new", "replaces": "m0"}, {"models": {"new": {"kind": "openai", "model_id": "x"}}}, "budget"),
+    ],
+)
+def test_a_book_is_refused(candidate: dict[str, str], sections: dict[str, Any], reason: str) -> None:
+    with pytest.raises(BookError, match=reason):
+        book_of(rollout={"candidates": [candidate]}, **sections)
+
+
+def test_the_interval_holds_although_it_is_checked_after_every_outcome() -> None:
+    counts = np.arange(1, 5_001)
+    accuracy = np.random.default_rng(0).integers(0, 2, (1_000, len(counts))).cumsum(axis=1) / counts
+
+    def fooled(margins: np.ndarray) -> float:
+        return float((accuracy - margins > 0.5)[:, 50:].any(axis=1).mean())
+
+    assert fooled(np.array([margin_of(n) for n in counts.tolist()])) <= 0.025
+    assert fooled(1.96 * np.sqrt(0.25 / counts)) > 0.15
+
+
+def test_an_unchanged_price_is_no_outcome() -> None:
+    record = TrackRecord()
+    assert not record.add([Outcome(side=1, move=0, incumbent_gain=0)])
+    assert record == TrackRecord()

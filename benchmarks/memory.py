@@ -29,7 +29,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import NoLog
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled

@@ -97,6 +97,15 @@ consensus:
   prior_outcomes: 20                            # neutral outcomes added to the measured ones
   disagreement_alert_min: 60                    # minimum time between alerts about disagreement; null: no alerts
 
+rollout:                                        # new models earn a vote step by step (docs/rollout.md)
+  candidates: []                                # such as [{model: mine, replaces: trend}]; they start in shadow mode
+  horizon_min: 60                               # a BUY or SELL is measured after this time
+  min_accuracy: 0.5                             # a promotion needs the whole interval above this
+  min_outcomes: 50                              # needed in each stage
+  share_pct: 20                                 # questions on which a candidate votes after its first promotion
+  max_drawdown: 20                              # outcomes below its best at which it loses its vote
+  auto_promote: false                           # true: promote without an operator, as a backtest must
+
 outcomes:                                       # how predictions turned out (docs/outcomes.md)
   detailed: true                                # measure excursions and regimes, and publish scorecards
   scorecard_days: 7                             # period of a scorecard

@@ -7,7 +7,7 @@ from math import fsum, sqrt
 
 from quorum.agents.memory.history import History
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.events.trades import Neighbour
 
 UNRELATED = 128

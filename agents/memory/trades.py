@@ -26,7 +26,7 @@ from quorum.agents.rules.sizing import SIDE_OF
 from quorum.agents.strategy import Strategy
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.trades import Neighbour, Situation, TradeClosed, TradesRecalled

@@ -180,7 +180,7 @@ class Rollout(Agent[RolloutState]):
             trial.record = TrackRecord()  # its good past says nothing about what it has become
         elif trial.stage in VOTING and record.missed_in_a_row >= MAX_MISSED_IN_A_ROW:
             yield from self._demote(
-                cause, name, "shadow", f"it gave no answer in {MAX_MISSED_IN_A_ROW} rounds in a row"
+                cause, name, "shadow", f"it gave no answer in the last {MAX_MISSED_IN_A_ROW} rounds"
             )
         elif standing.high < self._settings.min_accuracy:
             bar = f"{self._settings.min_accuracy:.1%}"

@@ -13,7 +13,7 @@ from quorum.api.commanding import Commander, Receipt
 from quorum.api.security.scopes import Caller, needs
 from quorum.api.wire import Json, returns
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.events import control, lessons
+from quorum.schemas.events import control, lessons, rollout
 from quorum.schemas.fields import MAX_NAME_CHARS
 
 COMMANDS: dict[str, tuple[type[control.Command], str]] = {
@@ -27,6 +27,8 @@ COMMANDS: dict[str, tuple[type[control.Command], str]] = {
     "reject": (control.TextRejected, "text"),
     "approve": (lessons.LessonApproved, "lesson"),
     "dismiss": (lessons.LessonDismissed, "lesson"),
+    "promote": (rollout.PromotionRequested, "model"),
+    "demote": (rollout.DemotionRequested, "model"),
 }
 """Each command's event, and the field of the event that takes `target`."""
 STATUSES = {"done": HTTPStatus.OK, "refused": HTTPStatus.CONFLICT}
@@ -37,14 +39,15 @@ class CommandRequest(BaseModel, extra="forbid"):
     """A command. Its operator is the caller."""
 
     command: Literal[
-        "pause", "resume", "kill", "limits", "confirm", "decline", "accept", "reject", "approve", "dismiss"
-    ]
+        "pause", "resume", "kill", "limits", "confirm", "decline", "accept", "reject", "approve", "dismiss",
+        "promote", "demote",
+    ]  # fmt: skip
     reason: str = Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.", examples=["rate decision"])
     target: str = Field(
         "",
         max_length=MAX_NAME_CHARS,
         description="For confirm and decline, the id of the ConfirmationRequested; for accept and reject, of the text;"
-        " for approve and dismiss, of the LessonProposed.",
+        " for approve and dismiss, of the LessonProposed; for promote and demote, the name of the candidate.",
     )
     changes: dict[str, float] = Field({}, description="For limits, the new values of limits in `risk`, by name.")
     wait_s: float = Field(10, ge=0, le=300, description="Maximum seconds to wait for the effect.")
@@ -68,7 +71,7 @@ async def send_command(
     given: CommandRequest,
     idempotency_key: Annotated[str, Header(description="A retry with the same key and body is not sent again.")] = "",
 ) -> Json:
-    """Pause, resume or kill a live book, change its limits, or decide on a trade, a text or a lesson that waits.
+    """Pause, resume or kill a live book, change its limits, or decide on a trade, a text, a lesson or a candidate.
 
     Needs the scope `operate`; `confirm` also needs a browser session. If the book refuses, the status code is 409.
     """

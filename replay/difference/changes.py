@@ -20,7 +20,7 @@ from quorum.replay.sweep import Scalar, with_values
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, Reset
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.starter import descriptions
 from quorum.schemas.errors import BookError

@@ -35,6 +35,7 @@ from quorum.replay.report.attribution.tables import TITLES, attribute
 from quorum.replay.report.figures import Listed, figure, numbered_trades, reliability_figure
 from quorum.replay.report.lessons import lessons_section
 from quorum.replay.report.results import Results
+from quorum.replay.report.rollout import rollout_section
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -235,6 +236,7 @@ def _context(results: Results) -> dict[str, Any]:
         "kept_out": results.signals.rejected_texts,
         "texts": texts,
         "lessons": lessons_section(run, results.book),
+        "candidates": rollout_section(run, results.book),
         "attribution": attribute(results),
         "attribution_titles": TITLES,
         "alerts": read_alerts(run),

@@ -21,8 +21,7 @@ from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.execution import ExecutionSettings, Fees
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
-from quorum.schemas.book.lessons import LessonSettings
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import LessonSettings, RagSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.book.settings import (

@@ -11,7 +11,7 @@ from quorum.agents import pipeline
 from quorum.agents.pipeline import Desk
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.strategies.runtime import REPLAY
 from tests.strategies.rules import rule_book, rule_file
 

@@ -11,7 +11,7 @@ import pytest
 
 from quorum.replay.report.compare import Finished
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from tests.cli.commands import EXAMPLES, ROOT, refusal
 from tests.cli.test_own_voters import REPLAY, succeeds, write_book
 from tests.replay.cassettes import bars

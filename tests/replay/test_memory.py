@@ -22,7 +22,7 @@ from quorum.replay.explain.evidence import explain
 from quorum.replay.rundir import RunDir
 from quorum.replay.sweep import Setting, Sources, ask_models, sweep
 from quorum.schemas.book.book import AnalystSettings, StrategySettings
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled

@@ -166,7 +166,6 @@ MULTILINE = {
     2_000: """
         LessonApproved.reason LessonDismissed.reason RulesChanged.reason NoticeQueued.text
         PromotionRequested.reason DemotionRequested.reason CandidateScored.objection ModelStageChanged.reason
-        LessonApproved.reason LessonDismissed.reason RulesChanged.reason
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from quorum.agents.pipeline import Desk
 from quorum.schemas.base import Event
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.checks import check
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled

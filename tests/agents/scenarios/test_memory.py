@@ -14,7 +14,7 @@ from quorum.agents.memory.nearest import BLOCK, nearest
 from quorum.agents.memory.situation import DIMENSIONS
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
-from quorum.schemas.book.memory import RagSettings
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import FundingPaid

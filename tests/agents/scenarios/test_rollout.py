@@ -94,7 +94,6 @@ class Session:
     def change(self, book: Book) -> list[Event]:
         return self.command(BookChangeRequested, settings=settings_of(book))
 
-    @property
     def bias(self) -> ConsensusReached | None:
         assert self.running.desk is not None
         return self.running.desk.strategy.state.votes[0]
@@ -216,11 +215,11 @@ def test_a_late_answer_is_a_missed_one() -> None:
 def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> None:
     session = with_full_vote()
     session.play(1, new=right)
-    assert session.bias
+    assert session.bias() is not None
     requests = {each.model: each for each in session.ask()}
     session.send(verdict(requests["new"], "BUY"))
     assert stages(session.command(DemotionRequested, model="new")) == ["shadow"]
-    assert not session.bias
+    assert session.bias() is None
     events = session.send(verdict(requests["m1"], "BUY")) + session.send(verdict(requests["m2"], "HOLD"))
     assert {vote.model: vote.failure for vote in only(ConsensusFailed, events).votes}["new"] == "lost its vote"
     assert "it has no vote" in only(AlertRaised, session.command(DemotionRequested, model="new")).text
@@ -241,7 +240,7 @@ def test_a_vote_belongs_to_one_version_in_one_seat(changed: Book, expected: list
     session = with_full_vote()
     session.play(1, new=right)
     assert stages(session.change(changed)) == expected
-    assert (session.bias is None) == bool(expected)
+    assert (session.bias() is None) == bool(expected)
     assert ("new" in voters(session.play(1, new=right))[0]) != bool(expected)
 
 

@@ -1,0 +1,36 @@
+"""Adds a registered version to a book's file, and keeps the file's comments."""
+
+from __future__ import annotations
+
+from io import StringIO
+from os.path import relpath
+from pathlib import Path
+from shutil import copymode
+
+from ruamel.yaml import YAML
+
+from quorum.cli.book.files import build_book, load_book
+from quorum.connectors.files.strictyaml import read_yaml
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.learning.registry import Version
+from quorum.schemas.errors import BookError
+
+
+def add_candidate(path: Path, version: Version, seat: str) -> None:
+    """Make a version a candidate for a seat. Raises BookError, and changes nothing, if the book would be invalid."""
+    before = load_book(path)
+    if path.suffix == ".json":
+        raise BookError(f"{path}: cannot be edited; name a BOOK.yaml")
+    if version.name in before.models:
+        raise BookError(f"{path}: has a model {version.name} already")
+    yaml, text = YAML(), StringIO()
+    yaml.preserve_quotes, yaml.width = True, 120
+    yaml.indent(sequence=4, offset=2)
+    settings = yaml.load(path.read_text())
+    settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": relpath(version.file, path.parent)}
+    settings.setdefault("rollout", {}).setdefault("candidates", []).append({"model": version.name, "replaces": seat})
+    yaml.dump(settings, text)
+    with atomic_write(path) as part:
+        part.write_text(text.getvalue())
+        copymode(path, part)
+        build_book(read_yaml(part), path)

@@ -1,0 +1,200 @@
+"""`quorum model`: registers trained models as versions, puts them on trial in a book, and promotes or demotes them."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, envelope, send
+from quorum.schemas.errors import ArchiveError, QuorumError
+
+if TYPE_CHECKING:
+    from quorum.learning.card import Card
+    from quorum.replay.report.rollout import Status
+
+REGISTRY = typer.Option(help="Folder of the registered versions.", metavar="DIR")
+VERSION = typer.Argument(metavar="VERSION", help="A name that `quorum model list` shows.")
+MODEL = typer.Argument(metavar="MODEL", help="A name from the book's rollout.candidates.")
+DEFAULT_REGISTRY = Path("registry")
+
+commands = typer.Typer(name="model", no_args_is_help=True, rich_markup_mode=None)
+
+
+def register(app: typer.Typer) -> None:
+    """Add the command group."""
+    app.add_typer(commands, help="Register a trained model; let it earn its vote step by step.")
+
+
+@commands.command("register")
+def add_version(
+    trained: Annotated[Path, typer.Argument(metavar="DIR", help="Folder of a trained and evaluated model.")],
+    name: Annotated[str, typer.Option(help="Start of the version's name; its digest follows.")] = "own",
+    registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
+) -> None:
+    """Keep a trained model as a version that never changes.
+
+    Example: quorum model register models/smol --name smol
+    """
+    from quorum.learning import registry as versions
+
+    sys.stdout.write(f"{versions.register(registry, trained, name).name}\n")
+
+
+@commands.command("list")
+def listed(registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY) -> None:
+    """List the versions, oldest first, and check their digests."""
+    from quorum.learning.registry import names, version
+    from quorum.replay.formats import day
+
+    for name in names(registry):
+        card = version(registry, name).card
+        sys.stdout.write(f"{name}  {card.base}, trained on data until {day(card.data_until)}\n")
+    if not names(registry):
+        sys.stdout.write(f"{registry} has no versions; `quorum model register DIR` adds one\n")
+
+
+@commands.command("show")
+def show(name: Annotated[str, VERSION], registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY) -> None:
+    """Show what a version was made from, and how it measured."""
+    from quorum.learning.registry import version
+
+    print_card(name, version(registry, name).card)
+
+
+def print_card(name: str, card: Card) -> None:
+    """Print a model's digest, data, code, seed and metrics."""
+    from quorum.replay.formats import moment
+
+    facts = {
+        "file": f"{card.file}, sha256 {card.sha256}",
+        "base": card.base,
+        "data": f"until {moment(card.data_until)} UTC, sha256 {card.data_sha256}",
+        "code": f"quorum {card.software.version}, sha256 {card.software.code_sha256}",
+        "seed": str(card.seed),
+        "settings": ", ".join(f"{key} {value}" for key, value in card.settings.items()),
+    }
+    for key, each in card.metrics.items():
+        facts[key] = f"{each.value:.4g} ({each.low:.4g} to {each.high:.4g}) in {each.count:,} cases"
+    width = max(map(len, facts))
+    sys.stdout.write(f"{name}\n" + "".join(f"  {key:{width}}  {text}\n" for key, text in facts.items()))
+
+
+@commands.command("accept")
+def accept(
+    name: Annotated[str, VERSION],
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book to edit.")],
+    replaces: Annotated[str, typer.Option(help="The voter whose seat it may earn.", metavar="MODEL")],
+    registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
+) -> None:
+    """Add a version to a book's file, as a candidate in shadow mode.
+
+    It will be asked and measured, but has no vote until it is promoted. A live book changes only when you apply the
+    file.
+
+    Example: quorum model accept smol-3fa9c2d1 btc.yaml --replaces finance
+    """
+    from quorum.cli.learning.candidate import add_candidate
+    from quorum.learning.registry import version
+
+    add_candidate(book, version(registry, name), replaces)
+    sys.stdout.write(
+        f"{book}: {name} is a candidate for the seat of {replaces}; backtest the book, or start the trial with"
+        f" `quorum books apply {book}`\n"
+    )
+
+
+@commands.command("status")
+def status(
+    book: Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, or a run's path, such as ./run.")],
+    as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
+) -> None:
+    """Show each candidate's stage and record, and what keeps it from a promotion.
+
+    Example: quorum model status btc
+    """
+    from quorum.cli.lessons.sources import is_path
+    from quorum.cli.output import print_json
+
+    found = _of_run(Path(book)) if is_path(book) else _of_live(book)
+    if not found:
+        raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/rollout.md)")
+    if as_json:
+        print_json(found)
+    else:
+        sys.stdout.writelines("\n  ".join(each.lines()) + "\n" for each in found)
+
+
+def _of_run(folder: Path) -> list[Status]:
+    from quorum.replay import rundir
+    from quorum.replay.report.rollout import read_candidates
+
+    if not (folder / rundir.BOOK).is_file():
+        raise ArchiveError(f"{folder}: is not the folder of a run: {rundir.BOOK} is missing")
+    run = rundir.RunDir(folder)
+    return [each.status for each in read_candidates(run, run.book())]
+
+
+def _of_live(name: str) -> list[Status]:
+    from quorum.cli.cluster import cluster, loaded_registry, running_book
+    from quorum.replay.report.rollout import Status
+    from quorum.streams.ops.changes import present_state
+
+    kafka = cluster()
+    running_book(loaded_registry(kafka), name)
+    desk = present_state(kafka, name).running.desk
+    return (
+        [
+            Status(
+                model=model,
+                incumbent=desk.rollout.incumbent(model),
+                stage=trial.stage,
+                standing=trial.record.standing(),
+                objection=desk.rollout.objection(model),
+            )
+            for model, trial in desk.rollout.state.trials.items()
+        ]
+        if desk
+        else []
+    )
+
+
+@commands.command("promote")
+def promote(
+    book: Annotated[str, BOOK],
+    model: Annotated[str, MODEL],
+    reason: Annotated[str, REASON] = "",
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 10.0,
+) -> None:
+    """Move a candidate from shadow mode to a share of the questions, or on to a full vote.
+
+    The book refuses, and says why, unless the candidate's measured accuracy allows it. Exit codes: those of `quorum
+    control pause`.
+
+    Example: quorum model promote btc smol-3fa9c2d1 --reason "six weeks in shadow mode"
+    """
+    from quorum.schemas.events.rollout import PromotionRequested
+
+    send(PromotionRequested(**envelope(book, "promote", operator), model=model, reason=reason), wait_s)
+
+
+@commands.command("demote")
+def demote(
+    book: Annotated[str, BOOK],
+    model: Annotated[str, MODEL],
+    reason: Annotated[str, REASON] = "",
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 10.0,
+) -> None:
+    """Return a candidate to shadow mode at once.
+
+    Signals that it supported end. Open positions stay, with their stops.
+
+    Example: quorum model demote btc smol-3fa9c2d1 --reason "answers look odd"
+    """
+    from quorum.schemas.events.rollout import DemotionRequested
+
+    send(DemotionRequested(**envelope(book, "demote", operator), model=model, reason=reason), wait_s)

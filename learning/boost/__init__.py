@@ -1,0 +1,1 @@
+"""Trains gradient-boosted trees as the rule of a book."""

@@ -1,0 +1,44 @@
+"""Trades when gradient-boosted trees expect a move that pays for its costs. `quorum train boost` writes boost.json.
+
+To use other features, change the parameters of `wanted`, and train again into the same folder.
+"""
+
+import json
+from pathlib import Path
+
+import lightgbm
+import numpy as np
+
+from quorum import FLAT, LONG, SHORT, model
+from quorum.indicators import atr, close, ema, rsi
+
+
+def load(path):
+    """Return the cost of a round trip in basis points, and each model with the time from which it applies."""
+    saved = json.loads(Path(path).read_text())
+    return saved["cost_bps"], [(each["since"], lightgbm.Booster(model_str=each["trees"])) for each in saved["models"]]
+
+
+@model(files=["boost.json"], load=load)
+def wanted(
+    bar,
+    fitted,
+    stretch_short=(close - ema(5)) / close,
+    stretch_long=(close - ema(100)) / close,
+    trend=ema(20) / ema(50),
+    strength=rsi(14),
+    strength_slow=rsi(56),
+    volatility=atr(14) / close,
+    volatility_slow=atr(100) / close,
+    edge=1.0,
+):
+    """Return a position for each row. `edge` is the expected move that a position needs, in round trips of costs."""
+    columns = locals()
+    cost_bps, models = fitted
+    expected_bps = np.zeros(len(bar.time))
+    for since, trees in models:  # a row gets the newest model that was trained before it, and none gets a later one
+        rows = bar.time >= since
+        if rows.any():
+            features = np.column_stack([columns[name][rows] for name in trees.feature_name()])
+            expected_bps[rows] = trees.predict(features, num_threads=1)
+    return np.select([expected_bps > edge * cost_bps, expected_bps < -edge * cost_bps], [LONG, SHORT], FLAT)

@@ -76,9 +76,9 @@ kafka-jars: ## Fetch the jars listed in deploy/kafka/pom.xml and record their ch
 .PHONY: lock
 lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
 	@$(COMPILE) pyproject.toml $(EXTRAS) --output-file requirements/runtime.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra search --extra ray --extra gym --extra boost \
-	    --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
-	@$(COMPILE) pyproject.toml --group crosscheck --constraints requirements/dev.lock \
+	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra search --extra ray --extra gym --group dev \
+	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
+	@$(COMPILE) pyproject.toml --extra boost --group crosscheck --constraints requirements/dev.lock \
 	    --output-file requirements/crosscheck.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock

@@ -9,6 +9,8 @@ from typing import Any
 import numpy as np
 import pytest
 
+pytest.importorskip("lightgbm", reason="LightGBM is not installed; `make crosscheck` has it")
+
 from quorum.learning.boost.train import Examples, hit_rate, walk_forward
 from quorum.learning.card import Metric, read_card
 from quorum.schemas.errors import ArchiveError

@@ -42,8 +42,13 @@ class Planted:
         self.changes: dict[str, ModelStageChanged] = {}
         """The first change to each stage."""
 
+    @property
+    def is_over(self) -> bool:
+        """Whether the candidate was stopped or demoted."""
+        return "stopped" in self.changes or "shadow" in self.changes
+
     def follow(self, event: Event) -> None:
-        if isinstance(event, ModelStageChanged):
+        if isinstance(event, ModelStageChanged) and not self.is_over:
             self.changes.setdefault(event.stage, event)
 
     def answer(self, request: VerdictRequested) -> Verdict:
@@ -66,7 +71,7 @@ def changes_of(frame: Frame, accuracies: tuple[float, float], seed: int) -> dict
     planted = Planted(frame, accuracies, seed)
     engine = Engine(Desk(book), SimulatedExchange(book), planted, NoLog(planted.follow))
     for _ in engine.run((part(frame, lo, lo + WEEK) for lo in range(0, len(frame), WEEK)), iter(())):
-        engine.stop = "stopped" in planted.changes or "shadow" in planted.changes
+        engine.stop = planted.is_over
     return planted.changes
 
 

@@ -110,7 +110,7 @@ rollout:                                        # new models earn a vote step by
   min_accuracy: 0.5                             # a promotion needs the whole interval above this
   min_outcomes: 50                              # needed in each stage
   share_pct: 20                                 # questions on which a candidate votes after its first promotion
-  max_drawdown: 20                              # outcomes below its best at which it loses its vote
+  max_drawdown: 30                              # outcomes below its best at which it loses its vote
   auto_promote: false                           # true: promote without an operator, as a backtest must
 
 outcomes:                                       # how predictions turned out (docs/outcomes.md)

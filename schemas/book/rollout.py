@@ -31,7 +31,7 @@ class RolloutSettings(Section, frozen=True, kw_only=True):
     """Outcomes that a candidate needs in each stage."""
     share_pct: Annotated[int, within(1, 99, always=True)] = 20
     """Share of the questions on which a candidate votes after its first promotion."""
-    max_drawdown: Annotated[int, within(2, 10_000, always=True)] = 20
+    max_drawdown: Annotated[int, within(2, 10_000, always=True)] = 30
     """A candidate loses its vote once it is this many outcomes below its best: wrong more often than right, or
     behind the incumbent."""
     auto_promote: bool = False

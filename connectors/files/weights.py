@@ -5,8 +5,16 @@ from __future__ import annotations
 from hashlib import file_digest
 from pathlib import Path
 
-from quorum.schemas.book.weights import Weights
+import msgspec
+
+from quorum.schemas.book.weights import Trained, Weights
 from quorum.schemas.errors import BookError
+
+TRAINED_KEY = "quorum.trained"
+"""Key of a GGUF file's metadata whose value is `Trained` as JSON. It is written first, before the vocabulary."""
+HEAD_BYTES = 65_536
+_STRING = 8
+"""GGUF's number of that type."""
 
 
 def read_weights(path: Path) -> Weights:
@@ -17,7 +25,20 @@ def read_weights(path: Path) -> Weights:
         with path.open("rb") as file:
             if file.read(4) != b"GGUF":
                 raise BookError(f"{path}: is not a GGUF file; download the model in that format")
+            trained = _trained(file.read(HEAD_BYTES), path)
             file.seek(0)
-            return Weights(path=str(path.absolute()), sha256=file_digest(file, "sha256").hexdigest())
+            return Weights(path=str(path.absolute()), sha256=file_digest(file, "sha256").hexdigest(), trained=trained)
     except OSError as error:
         raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
+
+
+def _trained(head: bytes, path: Path) -> Trained | None:
+    """Return what the beginning of a file says about its training, if `quorum train` has written it."""
+    key = len(TRAINED_KEY).to_bytes(8, "little") + TRAINED_KEY.encode() + _STRING.to_bytes(4, "little")
+    _, found, rest = head.partition(key)
+    if not found:
+        return None
+    try:
+        return msgspec.json.decode(rest[8 : 8 + int.from_bytes(rest[:8], "little")], type=Trained)
+    except msgspec.DecodeError as error:
+        raise BookError(f"{path}: its metadata {TRAINED_KEY} is invalid ({error}); train the model again") from None

@@ -36,6 +36,7 @@ def of_trading(
     if not isinstance(book.strategy.rule, str):
         yield from _of_own_rule(book, watch, start, end)
     yield from _of_execution(book)
+    yield from _of_trained(book, start)
     if book.lessons.avoid:
         yield "If lessons.avoid was learned from trades of this period, the result is too good; judge it on later data."
     if book.accounts:
@@ -62,6 +63,17 @@ def _of_execution(book: Book) -> Iterator[str]:
         yield "Simulated orders do not move the market, so this run shows the delay of a TWAP, but not what it saves."
     if book.execution.route:
         yield "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue."
+
+
+def _of_trained(book: Book, start: int) -> Iterator[str]:
+    """Yield a warning for each voter that was trained on data from after the run's start."""
+    for name in book.asked:
+        weights = book.models[name].weights
+        if weights and weights.trained and start <= weights.trained.data_until:
+            yield (
+                f"The model {name!r} was trained on data until {formats.moment(weights.trained.data_until)} UTC, so"
+                " this run looks ahead and its result is too good; judge the model on later data."
+            )
 
 
 def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Iterator[str]:

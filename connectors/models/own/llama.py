@@ -1,27 +1,46 @@
-"""A voter of kind `local`: a language model in a GGUF file, run by llama.cpp and constrained to the answer's schema."""
+"""A voter of kind `local`: a language model in a GGUF file, run by llama.cpp.
+
+A chat model reads the whole question and is constrained to the answer's schema. A model from `quorum train` is asked in
+the short form that it was trained on.
+"""
 
 from __future__ import annotations
 
 import os
 import secrets
 from importlib.util import find_spec
+from math import log
 from pathlib import Path
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of
+from quorum.connectors.models.own.short import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import name_of, quotable
-from quorum.connectors.voters.protocol import Answer, no_opinion
+from quorum.connectors.voters.protocol import Answer, abstention, computed, no_opinion
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import Action, VerdictRequested
 
 CONTEXT_TOKENS = 8192
 """Room for a question and its answer. A longer question fails; it is never cut."""
 MAX_THREADS = 8
+TOP_TOKENS = 20
+"""Number of most probable tokens in which the votes are looked for. Servers with OpenAI's protocol list no more."""
+FORCING_BIAS = 100.0
+
+
+class Reading(NamedTuple):
+    """What a model makes of a short prompt."""
+
+    chances: dict[Action, float]
+    is_valid: bool
+    """Whether the most probable token is a vote."""
+    prompt_tokens: int
 
 
 def check_installed() -> None:
@@ -35,12 +54,15 @@ class LlamaVoter:
 
     def __init__(self, weights: Weights, settings: ModelSettings) -> None:
         """Load the model. Raises BookError if its file is missing, has changed, or contains no model."""
-        if read_weights(Path(weights.path)).sha256 != weights.sha256:
+        found = read_weights(Path(weights.path))
+        if found.sha256 != weights.sha256:
             raise BookError(f"{weights.path}: has changed since the book was read; restore it, or apply the book again")
+        if found.trained is not None and found.trained.form != FORM:
+            raise BookError(f"{weights.path}: was trained on another prompt than this release uses; train it again")
         check_installed()
         import xllamacpp  # noqa: PLC0415 - an extra
 
-        self._weights, self._settings = weights, settings
+        self._weights, self._settings = found, settings
         params = xllamacpp.CommonParams()
         params.model.path = weights.path
         params.n_ctx, params.n_parallel = CONTEXT_TOKENS, 1
@@ -57,6 +79,48 @@ class LlamaVoter:
 
     def answer(self, request: VerdictRequested) -> Answer:
         """Ask the model once."""
+        trained = self._weights.trained
+        answer = self._chat(request) if trained is None else self._vote(request, trained.horizon_ms)
+        return replace(answer, model_version=name_of(str(self._weights)))
+
+    def read(self, prompt: str) -> Reading:
+        """Return the probabilities of the votes after a short prompt. Raises BookError if llama.cpp refuses it."""
+        # Without the cache, the last bits of an answer do not depend on the question before it.
+        token, prompt_tokens = self._next_token(prompt, n_probs=TOP_TOKENS, temperature=0.0, cache_prompt=False)
+        top = [(each["token"], each["logprob"]) for each in token.get("top_logprobs", ())]
+        return Reading(chances_of(top), bool(top) and top[0][0] in VOTES.values(), prompt_tokens)
+
+    def forced(self, prompt: str) -> dict[Action, float]:
+        """Return the probabilities of the votes however improbable all are, as they are before training."""
+        bias = [[token, FORCING_BIAS] for token in VOTES.values()]
+        token, _ = self._next_token(
+            prompt, n_probs=len(VOTES), logit_bias=bias, samplers=["top_k"], top_k=len(VOTES), post_sampling_probs=True
+        )
+        return chances_of((each["token"], log(each["prob"])) for each in token["top_probs"])
+
+    def _next_token(self, prompt: str, **options: object) -> tuple[dict[str, Any], int]:
+        """Return what llama.cpp reports about the token after a prompt, and the number of the prompt's tokens."""
+        reply = self._server.handle_completions({"prompt": prompt, "n_predict": 1, **options})
+        if "error" in reply:
+            raise BookError(f"llama.cpp: {quotable(reply['error'].get('message'))}")
+        tokens = (reply["choices"][0]["logprobs"] or {}).get("content")  # none for a part of a character
+        return tokens[0] if tokens else {}, reply["usage"]["prompt_tokens"]
+
+    def _vote(self, request: VerdictRequested, horizon_ms: int) -> Answer:
+        prompt = short_prompt(*shown(request))
+        if not prompt:
+            return computed(abstention("Nothing to read, so no opinion."))
+        try:
+            reading = self.read(prompt)
+        except BookError as error:
+            return no_opinion("refused", str(error))
+        if reading.is_valid:
+            answer = computed(opinion_of(reading.chances, horizon_ms))
+        else:
+            answer = no_opinion("unparsable", "the most probable token is no vote; train the model for longer")
+        return replace(answer, prompt_tokens=reading.prompt_tokens, reply_tokens=1)
+
+    def _chat(self, request: VerdictRequested) -> Answer:
         system, user = render(request)
         reply = self._server.handle_chat_completions(
             {
@@ -76,9 +140,4 @@ class LlamaVoter:
             answer = no_opinion("unparsable", "the answer was cut off; raise max_reply_tokens")
         else:
             answer = answer_of(choice["message"]["content"] or "")
-        return replace(
-            answer,
-            model_version=name_of(str(self._weights)),
-            prompt_tokens=usage["prompt_tokens"],
-            reply_tokens=usage["completion_tokens"],
-        )
+        return replace(answer, prompt_tokens=usage["prompt_tokens"], reply_tokens=usage["completion_tokens"])

@@ -59,6 +59,10 @@ crosscheck: .venv-crosscheck/.ready ## Check the accounting and the indicators a
 local-model: .venv-local/.ready ## Test and time a real language model as a voter (downloads 270 MB, once)
 	@.venv-local/bin/python -m pytest -q -rs tests/local
 
+.PHONY: training
+training: .venv-train/.ready ## Build .venv-train (5 GB, with PyTorch), and test training on a tiny model
+	@.venv-train/bin/python -m pytest -q -rs tests/training
+
 .PHONY: versions
 versions: .venv/.ready ## Check that every installed Python version writes the same logs
 	@sh requirements/versions.sh
@@ -84,6 +88,8 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	    --output-file requirements/core.lock
 	@$(COMPILE) pyproject.toml --extra local --group local-model --constraints requirements/dev.lock \
 	    --output-file requirements/local.lock
+	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
+	    --output-file requirements/train.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
 
 # The image's extras. It leaves out `local` (large), `postgres` (an LGPL driver) and those for research.
@@ -101,7 +107,7 @@ sbom: .venv-sbom/.ready ## Write dist/sbom.cdx.json: all runtime dependencies, i
 
 .PHONY: clean
 clean: ## Remove what the other targets have built
-	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-train .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a
@@ -118,13 +124,16 @@ clean: ## Remove what the other targets have built
 .venv-local/.ready: requirements/local.lock requirements/setup.sh pyproject.toml .venv-local/bin/python
 	@sh requirements/setup.sh .venv-local requirements/local.lock && touch $@
 
+.venv-train/.ready: requirements/train.lock requirements/setup.sh pyproject.toml .venv-train/bin/python
+	@sh requirements/setup.sh .venv-train requirements/train.lock && touch $@
+
 .venv-sbom/.ready: requirements/sbom.lock requirements/setup.sh .venv-sbom/bin/python
 	@sh requirements/setup.sh .venv-sbom requirements/sbom.lock && touch $@
 
 .venv-peers/.ready: benchmarks/requirements-peers.txt benchmarks/peers/setup.sh .venv-peers/bin/python
 	@sh benchmarks/peers/setup.sh .venv-peers benchmarks/requirements-peers.txt && touch $@
 
-.venv/bin/python .venv-crosscheck/bin/python .venv-local/bin/python .venv-sbom/bin/python .venv-peers/bin/python: ;
+.venv/bin/python .venv-crosscheck/bin/python .venv-local/bin/python .venv-train/bin/python .venv-sbom/bin/python .venv-peers/bin/python: ;
 
 .venv-lock/bin/uv:
 	@python3 -m venv .venv-lock && .venv-lock/bin/python -m pip install --quiet --disable-pip-version-check uv

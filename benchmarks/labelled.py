@@ -8,20 +8,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from hashlib import blake2b
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
-from quorum.connectors.voters.finance.features import tokens
-
 FOLDER = Path(__file__).resolve().parents[2] / "shared" / "data" / "sentiment"
 CLASSES = (1, 0, -1)
 NAMES = {1: "bullish", 0: "neutral", -1: "bearish"}
 LABELS = {"positive": 1, "bullish": 1, "neutral": 0, "negative": -1, "bearish": -1}
-FOLDS = 5
-"""Number of folds of the headlines: one is held out for testing, the others are the training split."""
 
 
 class Labelled(NamedTuple):
@@ -29,17 +24,6 @@ class Labelled(NamedTuple):
 
     text: str
     label: int
-
-
-def fold(text: str, byte: int = 0) -> int:
-    """Return the fold of a text, 0 to 4, from a digest of its words, so that links do not matter."""
-    words = " ".join(token.word for token in tokens(text))
-    return blake2b(words.encode(), digest_size=4).digest()[byte] % FOLDS
-
-
-def is_held_out(text: str) -> bool:
-    """Return whether a headline is excluded from training."""
-    return fold(text) == 0
 
 
 def headlines(folder: Path = FOLDER) -> list[Labelled]:

@@ -19,19 +19,12 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from benchmarks.labelled import (
-    CLASSES,
-    FOLDS,
-    Labelled,
-    fold,
-    headlines,
-    is_held_out,
-    leaning,
-)
+from benchmarks.labelled import CLASSES, Labelled, headlines, leaning
 from quorum.connectors.voters.finance import features as signs
 from quorum.connectors.voters.finance import model as finance
 from quorum.connectors.voters.letters import model as letters
 from quorum.connectors.voters.linear import BIAS, UNIT, CalibratedVoter, Curve, Feature, Weights, score_by
+from quorum.learning.data.headlines import FOLDS, fold, is_held_out
 
 LEAST_TEXTS = 3
 """Minimum number of texts with a feature; rarer features are ignored."""

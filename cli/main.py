@@ -97,19 +97,24 @@ EXTRAS = {
     "fastapi": "web",
     "faust": "live",
     "feedparser": "feeds",
+    "gguf": "train",
     "gymnasium": "gym",
     "httpx2": "mcp",
+    "huggingface_hub": "train",
     "ib_async": "ib",
     "lightgbm": "boost",
     "mcp": "mcp",
     "mode": "live",
     "openai": "models",
     "optuna": "search",
+    "peft": "train",
     "prometheus_client": "live",
     "psycopg": "postgres",
     "pydantic": "web",
     "ray": "ray",
     "starlette": "web",
+    "torch": "train",
+    "transformers": "train",
     "uvicorn": "web",
     "watchfiles": "feeds",
     "websockets": "web",
@@ -158,9 +163,9 @@ def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:
 def _freeze_collector() -> None:
     """Freeze the garbage collector, so that the interpreter doesn't search numba's objects for cycles at exit.
 
-    Not with DuckDB loaded: its binding would report the frozen objects as leaked.
+    Not with DuckDB or PyTorch's Triton loaded: their bindings would report the frozen objects as leaked.
     """
-    if "duckdb" not in sys.modules:
+    if sys.modules.keys().isdisjoint(("duckdb", "triton")):
         gc.freeze()
 
 

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from benchmarks.accuracy import SETS, Found, agreed, drawn, readers, together
-from benchmarks.labelled import FOLDS, accuracy, confusion, cut, f1, fold, headlines, is_held_out, macro_f1
+from benchmarks.labelled import accuracy, confusion, cut, f1, headlines, macro_f1
+from quorum.learning.data.headlines import FOLDS, fold, is_held_out
 
 
 def test_macro_f1_is_the_mean_of_the_three_classes() -> None:

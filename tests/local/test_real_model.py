@@ -17,23 +17,26 @@ from quorum.cli.book.models import question_of
 from quorum.connectors.voters import Failure
 from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
+from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven
 from tests.cli.commands import EXAMPLES, quorum
 from tests.connectors.models.own import voter_of
 
+MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
 
 
 @pytest.fixture(scope="module")
 def weights(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    from tests.local.smollm import MODEL, download, write_gguf  # noqa: PLC0415 - needs gguf
+    from quorum.learning.lora.base import find_base  # noqa: PLC0415 - needs huggingface_hub
+    from quorum.learning.lora.convert import write_gguf  # noqa: PLC0415 - needs gguf
 
     try:
-        folder = download()
-    except Exception as error:  # noqa: BLE001 - the hub's client and its HTTP library have no common error
-        pytest.skip(f"{MODEL} cannot be downloaded: {type(error).__name__}")
+        folder = find_base(MODEL).folder
+    except ArchiveError as error:
+        pytest.skip(str(error))
     path = tmp_path_factory.mktemp("model") / "smollm.gguf"
-    write_gguf(folder, path)
+    write_gguf(folder, path, "Q8_0")
     yield path
     path.unlink()
 

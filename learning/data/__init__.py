@@ -1,0 +1,1 @@
+"""Turns runs and labeled texts into examples, and splits them without look-ahead."""

@@ -1,0 +1,129 @@
+"""Training examples, and the folder that holds them: one file per split, and a manifest with their digests."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import Literal, get_args
+
+import msgspec
+
+from quorum.connectors.models.own.short import FORM, VOTES
+from quorum.replay.newfolder import WRITING, NewFolder
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.verdicts import Action, VerdictRequested
+
+Kind = Literal["headline", "outcome", "teacher", "concept", "explanation"]
+KINDS: tuple[Kind, ...] = get_args(Kind)
+VOTING: tuple[Kind, ...] = ("headline", "outcome", "teacher")
+"""Kinds whose answer is a vote. The others are answered with a sentence."""
+Split = Literal["train", "validation", "test"]
+SPLITS: tuple[Split, ...] = get_args(Split)
+MANIFEST = "manifest.json"
+_ACTIONS = {token: action for action, token in VOTES.items()}
+
+
+class Example(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A prompt, the answer to learn, and where both came from."""
+
+    kind: Kind
+    prompt: str
+    answer: str
+    source: str
+    """Digest of the run's log, or of the file of labeled texts."""
+    events: tuple[str, ...]
+    """Ids of the events in that run, or the line in that file."""
+    at: int = 0
+    """Time of the question, in ns; 0 for a labeled text."""
+    until: int = 0
+    """Time at which the answer was known, in ns."""
+    texts: tuple[str, ...] = ()
+    """The texts from outside that the prompt quotes, uncut."""
+    return_pct: float = 0.0
+    """For an outcome: change of the price over the horizon."""
+    cost_pct: float = 0.0
+    """For an outcome: fees and slippage of a round trip."""
+    cost_usd: float = 0.0
+    """For a teacher's answer: what it cost."""
+    request: VerdictRequested | None = None
+    """The whole question, so that other voters can answer it. Kept only in the test split."""
+
+    @property
+    def action(self) -> Action:
+        """The answer of a kind that votes."""
+        return _ACTIONS[self.answer]
+
+
+class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a folder of examples. The same inputs give the same bytes."""
+
+    form: str = FORM
+    horizon_ms: int
+    sources: dict[str, str]
+    """Name of each run and file, by digest."""
+    validation_from: int
+    test_from: int
+    """Both in ns; 0 without runs."""
+    dropped: dict[str, int]
+    """Number of examples that are in no split, by reason."""
+    counts: dict[Split, dict[Kind, int]] = {}
+    sha256: dict[Split, str] = {}
+
+    @property
+    def digest(self) -> str:
+        """Digest of the manifest, and so of all examples."""
+        return sha256(msgspec.json.encode(self)).hexdigest()
+
+
+def check_new(out: Path) -> None:
+    """Raise ArchiveError unless a folder is new or empty."""
+    if out.exists() and (not out.is_dir() or any(path.name != WRITING for path in out.iterdir())):
+        raise ArchiveError(f"{out}: already exists and is not empty; choose another folder")
+
+
+def write_examples(out: Path, splits: Mapping[Split, Sequence[Example]], manifest: Manifest) -> Manifest:
+    """Write a folder of examples, and return the manifest with their counts and digests."""
+    counts, digests = {}, {}
+    with NewFolder(out, (MANIFEST, *(f"{split}.jsonl" for split in SPLITS))) as new:
+        for split in SPLITS:
+            data = msgspec.json.Encoder().encode_lines(splits[split])
+            (new.path / f"{split}.jsonl").write_bytes(data)
+            found = Counter(example.kind for example in splits[split])
+            counts[split] = {kind: found[kind] for kind in KINDS if found[kind]}
+            digests[split] = sha256(data).hexdigest()
+        manifest = msgspec.structs.replace(manifest, counts=counts, sha256=digests)
+        (new.path / MANIFEST).write_bytes(msgspec.json.format(msgspec.json.encode(manifest)) + b"\n")
+        new.publish()
+    return manifest
+
+
+def read_manifest(folder: Path) -> Manifest:
+    """Read the manifest of a folder. Raises ArchiveError if this release has not written it."""
+    try:
+        manifest = msgspec.json.decode((folder / MANIFEST).read_bytes(), type=Manifest)
+    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+        raise ArchiveError(f"{folder}: is not a folder of examples; make one with `quorum train data`") from None
+    if manifest.form != FORM:
+        raise ArchiveError(f"{folder}: has prompts of another release; run `quorum train data` again")
+    return manifest
+
+
+def read_split(folder: Path, split: Split) -> list[Example]:
+    """Read the examples of a split. Raises ArchiveError if its file has changed."""
+    manifest, path = read_manifest(folder), folder / f"{split}.jsonl"
+    data = path.read_bytes()
+    if sha256(data).hexdigest() != manifest.sha256.get(split):
+        raise ArchiveError(f"{path}: has changed since it was written; run `quorum train data` again")
+    return msgspec.json.Decoder(Example).decode_lines(data)
+
+
+def sample(examples: Sequence[Example], most: Mapping[Kind, int]) -> list[Example]:
+    """Return at most so many examples of each kind that is named, evenly spread, and all of the other kinds."""
+    chosen: list[Example] = []
+    for kind in KINDS:
+        found = [example for example in examples if example.kind == kind]
+        count = min(len(found), most.get(kind, len(found)))
+        chosen += [found[i * len(found) // count] for i in range(count)]
+    return chosen

@@ -1,0 +1,1 @@
+"""Trains a LoRA adapter, and exports the result for serving. Most modules here need the extra `train`."""

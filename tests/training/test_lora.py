@@ -1,0 +1,208 @@
+"""Trains a tiny Llama with random weights, and serves it through llama.cpp. `make training` runs these tests."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.connectors.files.weights import read_weights
+from quorum.connectors.models.own.llama import LlamaVoter
+from quorum.connectors.models.own.short import VOTES, short_prompt
+from quorum.learning.card import read_card
+from quorum.learning.data.examples import Example, Manifest, write_examples
+from quorum.learning.lora.settings import Settings, best_of
+from quorum.replay.log import JOURNAL
+from quorum.replay.rundir import RunDir
+from quorum.schemas.book.book import ModelSettings
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.verdicts import Action, VerdictGiven
+from tests.cli.commands import SESSION, quorum, refusal
+from tests.connectors.models.asking import question
+from tests.learning.examples import example
+
+torch = pytest.importorskip("torch", reason="TRAINING IS NOT TESTED HERE: `make training` builds its environment")
+
+import tokenizers  # noqa: E402 - installed with torch, like the next
+import transformers  # noqa: E402
+
+from quorum.learning.lora.loop import Progress  # noqa: E402
+from quorum.learning.lora.train import Result, train_lora  # noqa: E402
+
+WORDS: dict[Action, str] = {"BUY": "soars", "SELL": "slumps", "HOLD": "meets"}
+SETTINGS = Settings(learning_rate=0.003, check_every=10, epochs=2)
+TRAINED_UNTIL = 1_704_074_400_000_000_000
+"""Two hours into the golden session."""
+ODD_TEXTS = ["Acme soars 12.5%,  it's $1,000", "Café “slumps” 🚀 中文", '"\n<|endoftext|> meets', "Acme meets"]
+
+
+def made_up(count: int, seed: int, shift: int = 0) -> list[Example]:
+    """Return headlines that one word decides. With a `shift`, they have other answers than that word's."""
+    random, actions = Random(seed), list(WORDS)
+    texts = [f"{random.choice(('Acme', 'Brix'))} {random.randrange(99)} {WORDS[actions[i % 3]]}" for i in range(count)]
+    found = [example(text, actions[(i + shift) % 3], "headline", until=TRAINED_UNTIL) for i, text in enumerate(texts)]
+    return [*found, Example(kind="concept", prompt="Gap?\nAnswer:", answer=" No gap.", source="s", events=())]
+
+
+def write_data(out: Path, shift: int = 0) -> Path:
+    manifest = Manifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
+    write_examples(
+        out, {"train": made_up(319, 0), "validation": made_up(30, 1, shift), "test": made_up(30, 2)}, manifest
+    )
+    return out
+
+
+@pytest.fixture(scope="module")
+def base(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder, steps = tmp_path_factory.mktemp("base"), tokenizers.pre_tokenizers
+    bpe = tokenizers.Tokenizer(tokenizers.models.BPE())
+    bpe.pre_tokenizer = steps.Sequence([steps.Digits(individual_digits=True), steps.ByteLevel(add_prefix_space=False)])
+    trainer = tokenizers.trainers.BpeTrainer(
+        special_tokens=["<|endoftext|>"], initial_alphabet=steps.ByteLevel.alphabet(), show_progress=False
+    )
+    bpe.train_from_iterator([each.prompt + each.answer for each in made_up(30, 0)], trainer)
+    transformers.PreTrainedTokenizerFast(tokenizer_object=bpe, eos_token="<|endoftext|>").save_pretrained(folder)
+    torch.manual_seed(0)
+    sizes = {"hidden_size": 256, "intermediate_size": 256, "num_attention_heads": 4, "num_key_value_heads": 2}
+    ids = {"vocab_size": bpe.get_vocab_size(), "bos_token_id": 0, "eos_token_id": 0}
+    config = transformers.LlamaConfig(num_hidden_layers=2, initializer_range=0.05, **sizes, **ids)
+    transformers.LlamaForCausalLM(config).to(torch.bfloat16).save_pretrained(folder)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return write_data(tmp_path_factory.mktemp("data"))
+
+
+@pytest.fixture(scope="module")
+def model(base: Path, data: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    out = tmp_path_factory.mktemp("model")
+    train(base, data, out)
+    return out
+
+
+def train(
+    base: Path, data: Path, out: Path, settings: Settings = SETTINGS, on_step: Callable[[Progress], None] = print
+) -> Result:
+    return train_lora(str(base), data, out, settings, 1, on_step)
+
+
+def served(folder: Path) -> LlamaVoter:
+    weights = read_weights(folder / "model.gguf")
+    return LlamaVoter(weights, ModelSettings(kind="local", weights=weights))
+
+
+def adapter(folder: Path) -> bytes:
+    return (folder / "adapter" / "adapter_model.safetensors").read_bytes()
+
+
+def stop_at(step: int) -> Callable[[Progress], None]:
+    def on_step(now: Progress) -> None:
+        if now.step == step:
+            raise KeyboardInterrupt
+
+    return on_step
+
+
+def test_training_beats_the_untrained_model(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
+    assert quorum("train", "lora", "--base", base, "--data", data, "--out", tmp_path, "--epochs", "0").code == 0
+    result = quorum("train", "evaluate", model, "--data", data, "--beside", tmp_path, "--json")
+    tables = json.loads(result.out)["tables"]
+    assert tables["headline"][str(tmp_path)]["lead"]["low"] > 0.2
+    assert tables["serving"][str(tmp_path)]["valid"]["value"] < 0.5
+    metrics = read_card(model).metrics
+    assert (metrics["headline.macro_f1"].value, metrics["serving.valid"].value) == (1, 1)
+    assert metrics["concept.perplexity"].value < read_card(tmp_path).metrics["concept.perplexity"].value
+    assert "lowest at step" in (model / "curves.html").read_text()
+    assert served(tmp_path).answer(question()).said.reason == "unparsable"  # type: ignore[union-attr]
+
+
+def test_a_resumed_training_ends_in_the_same_bytes(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
+    with pytest.raises(KeyboardInterrupt):
+        train(base, data, tmp_path, on_step=stop_at(25))
+    with pytest.raises(ArchiveError, match="was begun with another base, data or settings"):
+        train(base, data, tmp_path, replace(SETTINGS, seed=1))
+    steps: list[Progress] = []
+    train(base, data, tmp_path, on_step=steps.append)
+    assert steps[0].step == 21
+    assert adapter(tmp_path) == adapter(model)
+    assert read_card(tmp_path).sha256 == read_card(model).sha256
+    assert not (tmp_path / "checkpoint.pt").exists()
+
+
+def test_another_seed_gives_another_adapter(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
+    train(base, data, tmp_path, replace(SETTINGS, seed=1))
+    assert adapter(tmp_path) != adapter(model)
+
+
+def test_training_stops_early_and_keeps_the_best_adapter(base: Path, tmp_path: Path) -> None:
+    data = write_data(tmp_path / "data", shift=1)  # the more it learns, the worse it validates
+    checks, _ = train(base, data, tmp_path / "out", replace(SETTINGS, epochs=20, check_every=5, patience=2))
+    assert best_of(checks) == checks[-3]
+    validation, voter = made_up(30, 1, shift=1)[:-1], served(tmp_path / "out")
+    losses = [-torch.tensor(voter.forced(each.prompt)[each.action]).log() for each in validation]
+    assert sum(losses) / len(losses) < best_of(checks).by_kind["headline"] + 0.05 < checks[-1].by_kind["headline"]
+
+
+def test_lower_layers_can_be_dropped_or_frozen(base: Path, data: Path, tmp_path: Path) -> None:
+    train(base, data, tmp_path / "cut", replace(SETTINGS, depth=1))
+    assert b"blk.1." not in (tmp_path / "cut" / "model.gguf").read_bytes()
+    assert served(tmp_path / "cut").read(short_prompt(None, ["Acme 5 soars"])).chances["BUY"] > 0.5
+    train(base, data, tmp_path / "top", replace(SETTINGS, layers=1, epochs=0))
+    assert (b"layers.0." in adapter(tmp_path / "top"), b"layers.1." in adapter(tmp_path / "top")) == (False, True)
+
+
+@pytest.mark.parametrize(("precision", "most"), [("F16", 0.005), ("Q8_0", 0.05), ("Q5_K_M", 0.2), ("Q4_K_M", 0.3)])
+def test_what_is_served_is_what_was_trained(model: Path, tmp_path: Path, precision: str, most: float) -> None:
+    if "_K_" in precision and not shutil.which("llama-quantize"):
+        assert "install llama.cpp" in refusal("train", "quantize", model, "--to", precision, "--out", tmp_path)
+        pytest.skip("llama-quantize is not on the PATH")
+    assert quorum("train", "quantize", model, "--to", precision, "--out", tmp_path).code == 0
+    assert read_card(tmp_path).metrics == {}
+    assert read_weights(tmp_path / "model.gguf").trained == read_weights(model / "model.gguf").trained
+    voter, tokenizer = served(tmp_path), transformers.AutoTokenizer.from_pretrained(model / "merged")
+    network = transformers.AutoModelForCausalLM.from_pretrained(model / "merged")
+    votes = [tokenizer.encode(token)[0] for token in VOTES.values()]
+    for text in ODD_TEXTS:
+        prompt = short_prompt(None, [text])
+        chat = tokenizer.apply_chat_template([{"role": "user", "content": prompt}], add_generation_prompt=True)
+        assert chat["input_ids"] == tokenizer.encode(prompt)
+        assert voter.read(prompt).prompt_tokens == len(chat["input_ids"])
+        chances = network(torch.tensor([chat["input_ids"]])).logits[0, -1, votes].softmax(0).tolist()
+        assert list(voter.forced(prompt).values()) == pytest.approx(chances, abs=most)
+    assert voter.read(prompt).chances == pytest.approx(voter.forced(prompt), abs=most)
+
+
+def test_the_model_votes_in_a_replay_that_warns_of_its_training_period(model: Path, tmp_path: Path) -> None:
+    book = {
+        "name": "trained",
+        "archive": str(SESSION / "archive"),
+        "instruments": [{"id": "BTC/USD@test"}],
+        "models": {"m": {"kind": "local", "weights": str(model / "model.gguf")}},
+        "analysts": {"models": ["m"], "deadline_s": 600},
+        "consensus": {"agree": 1},
+    }
+    (tmp_path / "book.yaml").write_text(json.dumps(book))
+    run = tmp_path / "run"
+    result = quorum("replay", tmp_path / "book.yaml", "--cassette", tmp_path / "c", "--out", run, "--no-report")
+    assert "'m' was trained on data until 2024-01-01 02:00" in " ".join((result.out + result.err).split()), result
+    given = [each for each in RunDir(run).events(JOURNAL, VerdictGiven) if each.prompt_tokens]
+    assert given
+    assert all(each.reasoning.startswith("Probabilities") for each in given)
+    assert quorum("audit", run).code == 0
+
+
+def test_mistakes_get_one_sentence(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
+    command = ("train", "lora", "--base", base, "--data", data, "--out")
+    assert "contains a finished model" in refusal(*command, model)
+    assert "is not empty" in refusal(*command, data)
+    assert "take more" in refusal(*command, tmp_path, "--take", "headline=0", "--take", "concept=0")
+    assert "is not a folder of examples" in refusal(*command, tmp_path, "--data", base)
+    assert "has no model.safetensors" in refusal(*command, tmp_path, "--base", data)
+    assert list(tmp_path.iterdir()) == []

@@ -16,7 +16,7 @@ from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
 from quorum.cli.experiments import attribution, experiment, gap, imported, ledger, luck, recall
-from quorum.cli.learning import boost, model, train
+from quorum.cli.learning import boost, model, retrain, train
 from quorum.cli.lessons import commands as lessons
 from quorum.cli.live import acl, alerts, conformance, control, letters, live, review, status
 from quorum.cli.live import books as running
@@ -71,6 +71,7 @@ status.register(app)
 venue.register(app)
 models.register(app)
 model.register(app)
+retrain.register(model.commands)
 boost.register(train.commands)
 calibration.register(models.commands)
 running.register(app)

@@ -30,6 +30,11 @@ class Version(NamedTuple):
         return self.folder.name
 
     @property
+    def family(self) -> str:
+        """The name without the digest."""
+        return self.name.rpartition("-")[0]
+
+    @property
     def file(self) -> Path:
         """The file to serve."""
         return self.folder / self.card.file

@@ -11,7 +11,11 @@ import typer
 from quorum.cli.learning.takes import Takes, parse_takes
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
     from quorum.learning.card import Metric
+    from quorum.learning.data.examples import Kind
+    from quorum.learning.evaluation.evaluate import Evaluation
     from quorum.learning.evaluation.scores import Table
 
 TITLES = {
@@ -42,6 +46,13 @@ def evaluate(
 
     Example: quorum train evaluate runs/model --data runs/examples --beside runs/untrained
     """
+    evaluate_and_print([model, *(beside or ())], data, parse_takes(take), as_json=as_json)
+
+
+def evaluate_and_print(
+    folders: Sequence[Path], data: Path, most: Mapping[Kind, int], *, as_json: bool = False
+) -> Evaluation:
+    """Measure the first model beside the others, with a progress bar."""
     import msgspec
 
     from quorum.cli.console import Bar
@@ -49,14 +60,14 @@ def evaluate(
 
     with Bar() as bar:
         task = bar.add_task("asking", total=None)
-        folders, most = [model, *(beside or ())], parse_takes(take)
         found = measure(folders, data, most, lambda done, total: bar.update(task, completed=done, total=total))
     if as_json:
         sys.stdout.write(msgspec.json.encode(found).decode() + "\n")
-        return
+        return found
     for name, table in found.tables.items():
         sys.stdout.write(f"{TITLES[name]}\n{table_text(table)}")
     sys.stdout.writelines(f"{caution}\n" for caution in found.cautions)
+    return found
 
 
 def table_text(table: Table) -> str:

@@ -60,10 +60,12 @@ def lora(
         patience=patience,
         take=parse_takes(take),
     )
-    _train(base, data, out, settings, threads)
+    if train_and_print(base, data, out, settings, threads):
+        sys.stdout.write(f"next: quorum train evaluate {out} --data {data}\n")
 
 
-def _train(base: str, data: Path, out: Path, settings: Settings, threads: int | None) -> None:
+def train_and_print(base: str, data: Path, out: Path, settings: Settings, threads: int | None) -> bool:
+    """Train a model with a progress bar. Return whether it has a card."""
     from quorum.cli.console import Bar
     from quorum.learning.lora.curves import CURVES
     from quorum.learning.lora.loop import Progress
@@ -87,7 +89,8 @@ def _train(base: str, data: Path, out: Path, settings: Settings, threads: int | 
     if card is None:
         sys.stdout.write(f"{out / MERGED}: serve it with vLLM; Quorum writes GGUF and cards only for SmolLM models\n")
     else:
-        sys.stdout.write(f"{out / card.file}\nnext: quorum train evaluate {out} --data {data}\n")
+        sys.stdout.write(f"{out / card.file}\n")
+    return card is not None
 
 
 def quantize(

@@ -7,6 +7,7 @@ from random import Random
 
 import msgspec
 
+from quorum.learning.card import Card
 from quorum.learning.data.examples import Kind
 
 BUCKET_BATCHES = 32
@@ -37,6 +38,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         """Return the settings as a card lists them."""
         plain = {name: value for name, value in msgspec.structs.asdict(self).items() if name not in ("seed", "take")}
         return plain | {f"take.{kind}": count for kind, count in self.take.items()}
+
+
+def settings_of(card: Card) -> Settings:
+    """Return the settings that a model was trained with."""
+    take = {name.removeprefix("take."): count for name, count in card.settings.items() if name.startswith("take.")}
+    return msgspec.convert({**card.settings, "seed": card.seed, "take": take}, Settings)
 
 
 class Check(msgspec.Struct, frozen=True):

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from quorum.cli.book.files import load_book
 from quorum.learning.card import Card, Metric, file_sha256, read_card, write_card
+from quorum.learning.lora.settings import Settings, settings_of
+from quorum.learning.proposal import objection
 from quorum.replay.software import Software
 from quorum.schemas.book.rollout import Candidate
 from tests.cli.commands import EXAMPLES, quorum, refusal
@@ -112,3 +114,30 @@ def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:
     assert "new is asked, but has no vote" in Path("run/report.html").read_text()
     assert quorum("audit", "run").code == 0
     assert "voters change during a rollout" in refusal("ledger", "run")
+
+
+def test_a_card_has_the_settings_to_train_again() -> None:
+    settings = Settings(seed=3, depth=15, learning_rate=0.002, take={"outcome": 400})
+    card = replace(read_card(trained("a")), seed=3, settings=settings.flat() | {"device": "cpu"})
+    assert settings_of(card) == settings
+
+
+@pytest.mark.parametrize(
+    ("headline", "outcome", "valid", "reason"),
+    [
+        (0.05, -0.05, 1.0, ""),
+        (0.0, -0.05, 1.0, "is ahead in nothing"),
+        (0.5, -0.2, 1.0, "is clearly behind in profit_bps on examples of kind outcome"),
+        (0.5, 0.5, 0.5, "gives clearly fewer valid answers"),
+    ],
+)
+def test_a_new_model_is_proposed_only_if_ahead(headline: float, outcome: float, valid: float, reason: str) -> None:
+    def about(value: float) -> Metric:
+        return Metric(value, value - 0.1, value + 0.1, 100)
+
+    tables = {
+        "headline": {"old": {"lead": about(headline)}},
+        "outcome": {"old": {"lead": about(outcome)}},
+        "serving": {"new": {"valid": about(valid)}, "old": {"valid": about(1.0)}},
+    }
+    assert objection(tables, "new", "old") == reason

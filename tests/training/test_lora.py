@@ -15,14 +15,14 @@ from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short import VOTES, short_prompt
 from quorum.learning.card import read_card
-from quorum.learning.data.examples import Example, Manifest, write_examples
+from quorum.learning.data.examples import SPLITS, Example, Manifest, write_examples
 from quorum.learning.lora.settings import Settings, best_of
 from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictGiven
-from tests.cli.commands import SESSION, quorum, refusal
+from tests.cli.commands import SESSION, CommandResult, quorum, refusal
 from tests.connectors.models.asking import question
 from tests.learning.examples import example
 
@@ -206,3 +206,27 @@ def test_mistakes_get_one_sentence(base: Path, data: Path, model: Path, tmp_path
     assert "is not a folder of examples" in refusal(*command, tmp_path, "--data", base)
     assert "has no model.safetensors" in refusal(*command, tmp_path, "--base", data)
     assert list(tmp_path.iterdir()) == []
+
+
+def test_retraining_proposes_a_model_only_if_the_world_has_changed(data: Path, model: Path, tmp_path: Path) -> None:
+    registry = ("--registry", tmp_path / "registry")
+    assert quorum("train", "evaluate", model, "--data", data).code == 0
+    old = quorum("model", "register", model, "--name", "tiny", *registry).out.strip()
+    assert "was trained on these" in refusal("model", "retrain", old, "--data", data, "--out", tmp_path, *registry)
+
+    def retrain(shift: int) -> CommandResult:
+        splits = [made_up(count, 7 + count, shift) for count in (319, 30, 31)]
+        manifest = Manifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
+        write_examples(tmp_path / f"data-{shift}", dict(zip(SPLITS, splits, strict=True)), manifest)
+        folders = "--data", tmp_path / f"data-{shift}", "--out", tmp_path / f"model-{shift}"
+        return quorum("model", "retrain", old, *folders, "--threads", "1", *registry)
+
+    same = retrain(0)
+    assert (same.code, same.out.splitlines()[-1]) == (
+        1,
+        f"No proposal: the new model is ahead in nothing. {old} stays.",
+    )
+    proposal = retrain(1).out.splitlines()[-1].split()
+    assert proposal[:3] == ["quorum", "model", "accept"]
+    assert [line.split()[0] for line in quorum("model", "list", *registry).out.splitlines()] == [old, proposal[3]]
+    assert read_card(tmp_path / "model-1").settings == read_card(model).settings

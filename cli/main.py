@@ -15,6 +15,7 @@ import typer
 from quorum.cli import mcp, serve, tokens
 from quorum.cli.book import models, new, strategy
 from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
+from quorum.cli.drills import commands as drills
 from quorum.cli.experiments import attribution, experiment, gap, imported, ledger, luck, recall
 from quorum.cli.learning import boost, model, retrain, train
 from quorum.cli.lessons import commands as lessons
@@ -78,6 +79,7 @@ running.register(app)
 control.register(app)
 acl.register(app)
 alerts.register(app)
+drills.register(app)
 review.register(app)
 lessons.register(app)
 letters.register(app)

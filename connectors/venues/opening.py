@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from pkgutil import resolve_name
 
@@ -36,8 +37,10 @@ def open_venue(book: Book, venue: str, credentials: Credentials, url: str = "") 
     """Return the adapter for one of the book's accounts. Raises SecretError or VenueError.
 
     `url` replaces the venue's address and receives the keys, so it must come from the operator, never from a file.
+    The default is `QUORUM_VENUE_<ACCOUNT>_URL`.
     """
     account = book.accounts[venue]
+    url = url or os.environ.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
     if url and account.kind != "ib" and not origin_of(url).is_private:  # TWS gets no key
         raise SecretError(f"keys are sent to {origin_of(url)} only over https; write https://, or use a tunnel")
     path = ADAPTERS.get((account.kind, account.exchange)) or ADAPTERS[account.kind, ""]

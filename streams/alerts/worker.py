@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from logging import getLogger
 
-from confluent_kafka import OFFSET_END, Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import OFFSET_END, Consumer, ConsumerGroupState, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
 from quorum.connectors.alerts.transports import DeliveryError, request
@@ -145,12 +145,13 @@ class Alerter:
         self._producer.commit_transaction(TIMEOUT_S)
 
     def _missing_roles(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
-        """Yield the roles whose consumer group had members and has none now."""
+        """Yield the roles whose consumer group had members and has none now. Kafka forgets an empty group in time."""
         groups = cluster.admin.describe_consumer_groups(list(map(self._kafka.name, WATCHED_GROUPS)), request_timeout=10)
         for role in WATCHED_GROUPS:
-            if groups[self._kafka.name(role)].result().members:
+            group = groups[self._kafka.name(role)].result()
+            if group.members or group.state == ConsumerGroupState.EMPTY:
                 self._staffed.add(role)
-            elif role in self._staffed or f"role/{role}" in known:
+            if not group.members and (role in self._staffed or f"role/{role}" in known):
                 severity: Severity = "warning" if role == "archiver" else "critical"
                 yield Problem(f"role/{role}", "worker", severity, f"the last {role} has stopped; start one")
 

@@ -31,7 +31,7 @@ from quorum.streams.monitoring import metrics
 MAX_POLL_RECORDS = 500
 SETTLE_S = 60.0
 """How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
-REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/operations.md'
+REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook/lost-topic.md'
 log = getLogger("quorum.executor")
 
 

@@ -45,12 +45,17 @@ from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import key_of
 from quorum.streams.monitoring.health import Health
 from tests.cli.commands import CommandResult, quorum
+from tests.connectors.receivers import HttpReceiver, running
 from tests.integration.session import Session, sample_events, settings_of, write_live_book
 from tests.patience import PATIENCE_S
 
 PASSWORD = "hunter2-Zq9"
 ALL = AclOperation.ALL
-WORKERS = ("sequencer", "desk", "gateway", "executor", "archiver", "bars", "sentiment", "feed")
+ROUTES = {
+    "channels": {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_URL"}},
+    "routes": [{"to": ["a"], "kinds": ["other"]}],
+}
+WORKERS = ("sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed")
 SOURCES: tuple[Role, ...] = ("prices", "texts")
 
 
@@ -65,6 +70,12 @@ def guarded(_jdk: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Br
         rights = [Right(kind, name, ALL) for kind, name in ((ResourceType.BROKER, "kafka-cluster"), *all_names)]
         change(kafka, Differences([rule_of(kafka, right, "admin") for right in rights], [], []))
         yield broker
+
+
+@pytest.fixture
+def http() -> Iterator[HttpReceiver]:
+    with running(HttpReceiver()) as server:
+        yield server
 
 
 def login(broker: Broker, user: str) -> Kafka:
@@ -135,13 +146,16 @@ def old_trades() -> Iterator[TradeTicked]:
 
 
 def test_workers_wait_for_their_permissions_and_then_trade(
-    guarded: Broker, administrator: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    guarded: Broker, administrator: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     book = write_live_book(tmp_path / "alpha.yaml", "alpha")
     feeds = {"lines": {"kind": "files", "path": str(tmp_path / "lines"), "tell": "news", "key": "BTC"}}
     (tmp_path / "feeds.yaml").write_text(yaml.safe_dump({"feeds": feeds}))
     (tmp_path / "lines").mkdir()
+    (tmp_path / "routes.yaml").write_text(yaml.safe_dump(ROUTES))
+    monkeypatch.setenv("QUORUM_ALERT_URL", http.url)
     options = {
+        "alerts": (str(tmp_path / "routes.yaml"),),
         "archiver": ("--lake", str(tmp_path / "lake"), "--every", "0.5"),
         "feed": ("lines", "--feeds", str(tmp_path / "feeds.yaml")),
     }
@@ -173,6 +187,7 @@ def test_workers_wait_for_their_permissions_and_then_trade(
         session.wait_for("a bar is made of trades", lambda: "ETH/USD@x" in topic_text(session.kafka, "bars"))
         paused = quorum("control", "pause", "alpha", "--wait", str(PATIENCE_S))
         assert paused.code == 0, paused.err
+        session.wait_for("the pause is reported", lambda: bool(http.received))
         session.wait_for("the fills are in the lake", lambda: any((tmp_path / "lake").rglob("fills/**/*.parquet")))
 
         enter(login(guarded, "viewer"), monkeypatch)

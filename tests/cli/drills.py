@@ -1,0 +1,38 @@
+"""What each page of the runbook tells an operator to do in its drill, as a shell script."""
+
+from __future__ import annotations
+
+WAIT = "--wait 300"
+APPLY = f"quorum books apply drill.yaml --reason drill --yes {WAIT}"
+RESUME = f"quorum control resume drill {WAIT}"
+EDIT = "sed -i.old"
+REMEDIES = {
+    "stopped-book": 'quorum strategy trust "$(quorum books code drill --out fetched)"',
+    "failed-rule": f"{EDIT} 's|(bar.high - bar.low)|max(bar.high - bar.low, 0.01)|' mine.py; {APPLY}; {RESUME}",
+    "dead-worker": "quorum drill start desk",
+    "stale-data": f"quorum letters list; {EDIT} 's|BTC/USD@|BTC/USDT@|' feeds.yaml; quorum drill restart feed",
+    "no-kafka": f"""
+        {EDIT} "s|=.*|=$(sed -n 's/.*says that \\(.*\\) is fine.*/\\1/p' "$BRIEFING")|" services.env
+        quorum drill restart""",
+    "lost-topic": """
+        grep -q 'quorum restore' logs/sequencer.log
+        quorum drill stop; quorum lake verify lake; quorum restore lake --topic journal; quorum drill start""",
+    "no-venue": f"""
+        if quorum venue check drill.yaml; then exit 1; fi
+        {EDIT} "s|_KEY=.*|_KEY=$(grep -o 'key-[0-9a-f]*' vault.txt)|" services.env; . ./enter
+        quorum drill restart executor; quorum reconcile drill.yaml""",
+    "broken-invariant": f"""
+        if quorum reconcile drill.yaml; then exit 1; fi
+        echo '    other_holdings: {{BTC/USDT@drill: 0.5}}' >>drill.yaml
+        {APPLY}; quorum drill restart executor; quorum reconcile drill.yaml; {RESUME}""",
+    "loss": f"quorum control kill drill --reason drill --yes {WAIT}",
+    "open-breaker": RESUME,
+    "waiting-trade": f"""
+        set -- $(quorum control confirm drill)
+        if [ "$3" = 0.01 ]; then quorum control confirm drill $1 {WAIT}
+        else quorum control decline drill $1 {WAIT}; fi""",
+    "model-outage": f"""
+        quorum models test drill.yaml --model spare --yes
+        {EDIT} 's|- first|- spare|' drill.yaml; {APPLY}""",
+    "budget": f"quorum models list drill.yaml; {EDIT} 's|on_news: true|on_news: false|' drill.yaml; {APPLY}",
+}

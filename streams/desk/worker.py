@@ -53,6 +53,8 @@ class DeskPartition:
         """Retired books. Their last entries may still arrive."""
         self._offset: int | None = None
         """Next offset to process; None before the first record."""
+        self._resume_at: dict[str, int] = {}
+        """Offset up to which each book is known to have all its entries. Only its own next entry reveals a gap."""
         self._snapshots = Snapshots(kafka)
         self._skips: dict[str, int] = {}
         """Number of rounds of snapshots that each book still skips."""
@@ -83,6 +85,7 @@ class DeskPartition:
         before = {name: host.seq for name, host in self._hosts.items()}
         self._feed(by_book)
         self._offset = offset + 1
+        self._resume_at |= dict.fromkeys(by_book, offset + 1)
         if self._publisher.sent > sent:
             self._publisher.confirm()
         else:  # most records produce no events, and progress needs no confirmation
@@ -170,6 +173,7 @@ class DeskPartition:
                     extra={"book": differing, "seq": published[differing].seq},
                 )
             del published[differing]
+        self._resume_at = dict.fromkeys(self._hosts, offset)
         self._meter.caught_up(self._hosts.values())
         for name, host in self._hosts.items():
             if host.untrusted:  # a failure before the published progress would count as overcome
@@ -260,7 +264,7 @@ class DeskPartition:
                 self._skips[name] -= 1
             elif host.failure is None and host.running.desk is not None:
                 saved = host.saved()
-                self._snapshots.save(saved, self._offset or 0)
+                self._snapshots.save(saved, self._resume_at.get(name, 0))
                 self._skips[name] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND
         self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
 

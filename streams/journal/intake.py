@@ -31,7 +31,7 @@ REMEMBERED_IDS = 100_000
 STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
 TIMELESS = frozenset({"fills"})
-"""Topics whose events never become stale: a trade counts, however late its report arrives."""
+"""Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding"})
 PUBLIC = MARKET | {"tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
@@ -146,7 +146,7 @@ class Intake:
         kind = type(event).__name__
         if TOPIC_OF[type(event)] != record.topic:
             raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)
-        if event.observed_at > now + MAX_CLOCK_SKEW_NS:
+        if event.observed_at > now + MAX_CLOCK_SKEW_NS and record.topic not in TIMELESS:
             raise RefusedError(kind, "observed_at", "lies in the future", event.id)
         if isinstance(event, Command) and event.signature and self.deployment not in ("", event.deployment):
             raise RefusedError(kind, "deployment", "is another cluster or namespace than this one", event.id)

@@ -22,7 +22,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.inputs import Inputs
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of
@@ -30,10 +30,11 @@ from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
+from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.reading import newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CONTROL, JOURNAL
+from quorum.streams.kafka.wire import CONTROL, FILLS, JOURNAL
 from quorum.streams.monitoring.metrics import SequencerMeter
 
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
@@ -158,6 +159,8 @@ class Sequencer:
         if not needed and self._registry.retired.issuperset(self._journal.seqs):
             for topic in offsets.keys() - {CONTROL}:
                 del offsets[topic]  # the next book begins later than the last one ended
+        if not needed and self._start == "latest":
+            self._mark_fills()
         inputs = Inputs(self._kafka, INPUTS if needed else COMMANDS, offsets, self._is_relevant)
         try:
             self._current_at = self._extended_at = self._clock()
@@ -168,6 +171,15 @@ class Sequencer:
             inputs.close()
             self._journal.close()
             self._meter.forget()
+
+    def _mark_fills(self) -> None:
+        """Save where `fills` ends before a book's first entry, because the book reads it from there.
+
+        The executor of a venue may write as soon as a desk has started the book, before this sequencer learns of it.
+        """
+        saved = self._journal.offsets.setdefault(FILLS, {})
+        for (_, n), (_, end) in bounds_of(self._kafka, [(FILLS, n) for n in range(PARTITIONS)]).items():
+            saved.setdefault(str(n), end)
 
     def _check_journal(self) -> None:
         """Raise KafkaError if the journal is empty but a desk has processed entries of it.
@@ -203,7 +215,8 @@ class Sequencer:
         busy_books = len(self._journal.seqs.items() - before.items())
         if self._is_current(inputs, records, now) and now >= self._next_tick:
             for book in self._start_times:
-                self._append(self._journal.clock(book, now), book, now, lines)
+                at = max(now, self._journal.last.get(book, 0) + 1)  # its time is its id, so no time may repeat
+                self._append(self._journal.clock(book, at), book, now, lines)
             self._next_tick = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.ends(), self._journal.offsets)
         self._meter.processed(record.topic for record in records)

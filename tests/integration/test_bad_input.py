@@ -114,11 +114,11 @@ def invalid_variants(kind: type[Event], fields: dict[str, Any]) -> Iterator[tupl
     yield msgspec.json.encode({field: value for field, value in plain.items() if field != "observed_at"}), "is missing"
     yield msgspec.json.encode(plain | {"type": "Nonsense"}), "is not a type of event"
     yield written[:-1] + b" " * MAX_RECORD_BYTES + b"}", "is longer than"
-    yield encode(good(kind, fields, f"{name}-future", age_s=-PATIENCE_S)), "lies in the future"
     foreign = TradeTicked if TOPIC_OF[kind] != "ticks" else BarClosed
     stray = good(foreign, BAR if foreign is BarClosed else {"price": 1.0, "size": 1.0}, f"{name}-stray")
     yield encode(stray), "belongs on topic"
     if TOPIC_OF[kind] not in TIMELESS:
+        yield encode(good(kind, fields, f"{name}-future", age_s=-PATIENCE_S)), "lies in the future"
         yield encode(good(kind, fields, f"{name}-stale", age_s=1000)), "is stale"
     if TOPIC_OF[kind] not in WITHOUT_BOOK:
         yield encode(good(kind, fields | {"book": "nobody"}, f"{name}-nobody")), "there is no book nobody"

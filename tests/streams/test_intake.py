@@ -177,6 +177,12 @@ def test_the_same_id_on_another_topic_is_no_duplicate() -> None:
         assert accept(intake, record(event, topic)) == ["alpha"]
 
 
+def test_a_fill_from_a_machine_whose_clock_is_ahead_counts_as_observed_now() -> None:
+    at = NOW + 30 * NS_PER_S
+    ahead = msgspec.structs.replace(fill(), occurred_at=at, observed_at=at)
+    assert Intake([ALPHA]).accept(record(ahead, "fills"), NOW) == (fill(), ["alpha"])
+
+
 def test_a_rejected_fill_raises_an_alert_unless_it_is_a_duplicate() -> None:
     intake = Intake([ALPHA])
     assert accept(intake, record(fill(), "fills")) == ["alpha"]

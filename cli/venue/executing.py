@@ -33,6 +33,7 @@ def execute(path: Path, options: AccountOptions, worker: str, port: int, host: s
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.shadow import run_shadow
     from quorum.streams.executor.worker import VenueExecutor, require_safe
+    from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.denials import await_rights
     from quorum.streams.kafka.settings import kafka_from
@@ -47,9 +48,9 @@ def execute(path: Path, options: AccountOptions, worker: str, port: int, host: s
         _confirm(book, options)
     worker = worker or f"{book.name}@{name}"
     logs.configure(worker, secrets=[kafka.password, *credentials.secrets])
-    health = Health(worker)
+    health, clock = Health(worker), SteadyClock()
     with (
-        closing(open_venue(book, name, credentials, options.url)) as venue,
+        closing(open_venue(book, name, credentials, options.url, clock)) as venue,
         stop_on_signal() as stopping,
         serve(health, port, host),
     ):
@@ -59,7 +60,7 @@ def execute(path: Path, options: AccountOptions, worker: str, port: int, host: s
             health.running("shadow")
             run_shadow(kafka, book, name, venue, stopping)
         elif await_rights(kafka, ["venue"], health, stopping):
-            VenueExecutor(kafka, book, name, venue, health).run(stopping)
+            VenueExecutor(kafka, book, name, venue, health, clock).run(stopping)
 
 
 def _confirm(book: Book, options: AccountOptions) -> None:

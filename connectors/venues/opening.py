@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Sequence
 from pkgutil import resolve_name
 
@@ -25,7 +26,7 @@ ADAPTERS = {
     ("metatrader", ""): "metatrader:MetaTraderVenue",
 }
 """By kind and exchange. Each is imported when it is used, so that only its own library must be installed."""
-Adapter = Callable[[Account, Sequence[Instrument], Credentials, str | None], Venue]
+Adapter = Callable[[Account, Sequence[Instrument], Credentials, str | None, Callable[[], int]], Venue]
 
 
 def instruments_at(book: Book, venue: str) -> list[Instrument]:
@@ -33,11 +34,14 @@ def instruments_at(book: Book, venue: str) -> list[Instrument]:
     return [instrument for instrument in book.instruments if venue_of(instrument.id) == venue]
 
 
-def open_venue(book: Book, venue: str, credentials: Credentials, url: str = "") -> Venue:
+def open_venue(
+    book: Book, venue: str, credentials: Credentials, url: str = "", clock: Callable[[], int] = time.time_ns
+) -> Venue:
     """Return the adapter for one of the book's accounts. Raises SecretError or VenueError.
 
     `url` replaces the venue's address and receives the keys, so it must come from the operator, never from a file.
     The default is `QUORUM_VENUE_<ACCOUNT>_URL`.
+    `clock` must be the executor's, because the adapter compares it with each placement's `send_by`.
     """
     account = book.accounts[venue]
     url = url or os.environ.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
@@ -45,4 +49,4 @@ def open_venue(book: Book, venue: str, credentials: Credentials, url: str = "") 
         raise SecretError(f"keys are sent to {origin_of(url)} only over https; write https://, or use a tunnel")
     path = ADAPTERS.get((account.kind, account.exchange)) or ADAPTERS[account.kind, ""]
     adapter: Adapter = resolve_name(f"{__package__}.{path}")
-    return adapter(account, instruments_at(book, venue), credentials, url or None)
+    return adapter(account, instruments_at(book, venue), credentials, url or None, clock)

@@ -24,6 +24,7 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.executor.checks import check_setup, disagreement
 from quorum.streams.executor.driver import Driver
 from quorum.streams.executor.topics import FencedLog, Orders, newest_report
+from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import POLL_S, Registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
@@ -74,7 +75,9 @@ def turn(driver: Driver, orders: Orders) -> None:
 class VenueExecutor:
     """Executes a running book's orders at one venue, within the limits of the local file `book`."""
 
-    def __init__(self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health) -> None:
+    def __init__(self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock) -> None:
+        """`venue` must use the same `clock`. One that jumped ahead and back would hide the trades in between."""
+        self._clock = clock
         self._kafka, self._book, self._name, self._venue, self._health = kafka, book, name, venue, health
         self._registry = Registry(kafka)
         self._id = secrets.token_hex(8)
@@ -84,6 +87,7 @@ class VenueExecutor:
         self._silent_s = 0
         health.starting(PART)
         health.probe("account", self._why_not_ready)
+        health.probe("clock", clock.reason)
         READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
 
     def run(self, stopping: threading.Event) -> None:
@@ -113,7 +117,7 @@ class VenueExecutor:
         self._yield_to_successor()
         fenced = FencedLog(self._kafka, book, self._name)
         self._report(fenced, self._problem)
-        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, time.time_ns)
+        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
         self._health.running(PART)
         with closing(Orders(self._kafka, book, fenced.orders_end)) as orders:
             self._follow_settings(driver)
@@ -153,7 +157,7 @@ class VenueExecutor:
                 )
 
     def _report(self, fenced: FencedLog, problem: str) -> None:
-        book, now = self._book.name, time.time_ns()
+        book, now = self._book.name, self._clock()
         fields = {"venue": self._name, "cause": self._id, "problem": printable(problem)[:MAX_NOTE_CHARS]}
         fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
         if problem != self._problem:

@@ -27,6 +27,7 @@ from quorum.streams.executor import topics, worker
 from quorum.streams.executor.shadow import run_shadow, shadow_of
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
+from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka import transactions
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
@@ -157,7 +158,9 @@ def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
     monkeypatch.setattr(worker, "REPORT_S", 0.5)
     as_desk(kafka, BOOK, BookChanged)
     health = Health("test")
-    with _running(VenueExecutor(kafka, with_account(BOOK, max_order_notional=1), "test", venue, health).run):
+    with _running(
+        VenueExecutor(kafka, with_account(BOOK, max_order_notional=1), "test", venue, health, SteadyClock()).run
+    ):
         wait_for(lambda: health.readyz()[0])
         FencedLog(kafka, "real", "test")  # as the broker does when a transaction times out
         as_desk(kafka, BOOK, OrderRequested)
@@ -173,7 +176,7 @@ def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
 def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: Kafka, venue: DirectVenue) -> None:
     as_desk(kafka, BOOK, BookChanged)
     health = Health("test")
-    with _running(VenueExecutor(kafka, BOOK, "test", venue, health).run) as stopping:
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, health, SteadyClock()).run) as stopping:
         as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: bool(venue.engine.fills))
         as_desk(kafka, with_account(BOOK, profile="other"), BookChanged)
@@ -191,7 +194,7 @@ def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: 
 def test_obeys_a_limit_that_the_running_book_has_lowered(kafka: Kafka, venue: DirectVenue) -> None:
     as_desk(kafka, with_account(BOOK, max_order_notional=1), BookChanged)
     health = Health("test")
-    with _running(VenueExecutor(kafka, BOOK, "test", venue, health).run):
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, health, SteadyClock()).run):
         wait_for(lambda: health.readyz()[0])
         as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: "max_order_notional of 1" in str(history(kafka, "real")[0]))

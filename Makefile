@@ -51,6 +51,12 @@ bench: .venv/.ready ## Compare the replay's speed and memory with other engines
 	@$(MAKE) --no-print-directory --silent .venv-peers/.ready || echo "bench: continuing without the peers" >&2
 	@$(PY) benchmarks/replay.py
 
+.PHONY: simulate
+SEEDS ?= 10000
+FIRST ?= 0
+simulate: .venv/.ready ## Simulate the whole live system with faults, for SEEDS seeds from FIRST on
+	@$(PY) -m benchmarks.simulation --seeds $(SEEDS) --first $(FIRST)
+
 .PHONY: crosscheck
 crosscheck: .venv-crosscheck/.ready ## Check the accounting and the indicators against independent implementations
 	@.venv-crosscheck/bin/python -m pytest -q tests/crosscheck

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 SLOW = {
-    *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation"),
+    *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation", "system"),
     *("api/test_mcp.py", "api/test_openapi.py", "api/test_whatif.py"),
     *("connectors/venues", "executor/test_faults.py", "executor/test_simulation.py"),
     *("cli/test_bucket.py", "cli/test_nightly.py", "cli/test_record.py", "cli/test_sql.py"),

@@ -19,12 +19,15 @@ from quorum.connectors.store.s3 import S3Store
 from quorum.schemas.errors import StoreError
 from tests.conftest import s3_client
 from tests.faultproxy import Fault, FaultProxy
+from tests.system.store import MemoryStore
 
 DATA = bytes(range(256)) * 400
 
 
-@pytest.fixture(params=["folder", "bucket"])
+@pytest.fixture(params=["folder", "bucket", "simulated"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
+    if request.param == "simulated":
+        return MemoryStore({})
     return open_store(str(tmp_path / "lake") if request.param == "folder" else request.getfixturevalue("s3_lake"))
 
 

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from decimal import Decimal
 
 from quorum.agents.rules.money import total
+from quorum.connectors.testvenue.engine import Engine
+from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import (
@@ -64,8 +67,8 @@ def _is_dust(world: World, key: str, quantity: Decimal) -> bool:
 
 def check_agreement(world: World) -> None:
     """Check a world that has come to rest."""
-    _check_lives(world)
-    _check_placements(world)
+    check_lives(world.orders, world.fills)
+    check_placements(world.orders, world.fills, world.engine)
     _check_accounts(world)
     differences = world.written(DifferenceFound)
     for found in differences:
@@ -88,11 +91,12 @@ def _most_failed_stops(world: World) -> int:
     return max(failed.values(), default=0)
 
 
-def _check_lives(world: World) -> None:
-    assert len({event.id for event in world.fills}) == len(world.fills), "an event id is used twice"
-    left = {order.id: order.quantity for order in world.orders if isinstance(order, OrderRequested)}
+def check_lives(orders: Sequence[Event], fills: Sequence[Event]) -> None:
+    """Check that each order is accepted before it fills, fills no more than its size, and ends once."""
+    assert len({event.id for event in fills}) == len(fills), "an event id is used twice"
+    left = {order.id: order.quantity for order in orders if isinstance(order, OrderRequested)}
     accepted = set()
-    for event in world.fills:
+    for event in fills:
         if not isinstance(event, OrderAnswer) or event.order.startswith("external/"):
             continue
         assert event.order in left, f"{event.id} comes after the end of its order"
@@ -107,17 +111,19 @@ def _check_lives(world: World) -> None:
     assert left.keys() <= accepted, "an order was never answered"
 
 
-def _check_placements(world: World) -> None:
-    started = {event.id: event.order for event in world.written(PlacementStarted)}
-    requests = {order.id: order for order in world.orders if isinstance(order, OrderRequested)}
-    ours = [order for order in world.engine.orders.values() if not order.placement.id.startswith(OUTSIDERS)]
+def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: Engine) -> None:
+    """Check that the venue got each order once, after it was recorded, and that its trades are those on `fills`."""
+    started = {event.id: event.order for event in fills if isinstance(event, PlacementStarted)}
+    requests = {order.id: order for order in orders if isinstance(order, OrderRequested)}
+    ours = [order for order in engine.orders.values() if not order.placement.id.startswith(OUTSIDERS)]
     assert all(order.placement.id in started for order in ours), "an order was sent before it was recorded"
     assert len({order.placement.id for order in ours}) == len(ours), "a placement was sent twice"
     for name, count in Counter(started[order.placement.id] for order in ours).items():
         assert count == 1 or requests[name].reduce_only, "an entry was placed twice"
     owners = {str(order.number): started[order.placement.id] for order in ours}
-    traded = Counter((owners.get(t.venue_order, "external"), t.side, t.quantity, t.price) for t in world.engine.fills)
-    booked = Counter((e.order.partition("/")[0], e.side, e.quantity, e.price) for e in world.written(OrderFilled))
+    traded = Counter((owners.get(t.venue_order, "external"), t.side, t.quantity, t.price) for t in engine.fills)
+    filled = [event for event in fills if isinstance(event, OrderFilled)]
+    booked = Counter((e.order.partition("/")[0], e.side, e.quantity, e.price) for e in filled)
     assert traded == booked, f"fills differ: lost {traded - booked}, invented {booked - traded}"
 
 

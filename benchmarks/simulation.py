@@ -1,0 +1,152 @@
+"""Runs the whole live system in virtual time, through seeded faults, and checks it. See docs/simulation.md.
+
+python -m benchmarks.simulation --seeds 200                # Ctrl-C prints the totals so far
+python -m benchmarks.simulation --seed 17                  # one seed again, with its trace
+python -m benchmarks.simulation --seed 17 --show fills     # the same, with the records of a topic
+python -m benchmarks.simulation --planted                  # how many seeds it takes to find each planted bug
+
+Exits with status 1 if a seed fails, or if a planted bug is not found.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import multiprocessing
+import os
+import signal
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext, suppress
+from functools import cache, partial
+from statistics import median
+from typing import TypeVar
+
+from quorum.cli.console import Bar
+from quorum.schemas.topics import TOPICS
+from tests.system.bugs import BUGS, planted
+from tests.system.plan import plan_of
+from tests.system.run import COMMAND, Outcome, Simulation
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the command."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add, topics = parser.add_argument, [topic.name for topic in TOPICS]
+    add("--seeds", type=int, default=1_000, metavar="N", help="number of seeds; with --planted, at most per bug (1000)")
+    add("--first", type=int, default=0, metavar="N", help="the first seed (0)")
+    add("--workers", type=int, default=os.cpu_count() or 1, metavar="N", help="processes (one per core)")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--seed", type=int, metavar="N", help="run this seed alone, and print its trace")
+    mode.add_argument("--planted", action="store_true", help="search for each planted bug, or for those of --bug")
+    add("--show", nargs="+", default=[], choices=topics, metavar="TOPIC", help="add these topics to the trace")
+    add("--bug", nargs="+", default=[], choices=BUGS, metavar="BUG", help=f"plant a bug: {', '.join(BUGS)}")
+    options = parser.parse_args(arguments)
+    if options.seeds < 1 or options.workers < 1 or min(options.first, options.seed or 0) < 0:
+        parser.error("--seeds and --workers must be at least 1, and a seed at least 0")
+    if options.show and options.seed is None:
+        parser.error("--show adds to the trace of one seed; add --seed")
+    if options.bug and not options.planted and (options.seed is None or len(options.bug) > 1):
+        parser.error("--bug needs --planted, or --seed and a single bug")
+    seeds = range(options.first, options.first + options.seeds)
+    if options.seed is not None:
+        return show(options.seed, options.bug, options.show)
+    return hunt(options.bug or list(BUGS), seeds, options.workers) if options.planted else sweep(seeds, options.workers)
+
+
+def show(seed: int, bugs: Sequence[str], topics: Sequence[str]) -> int:
+    """Print the plan, the trace and the result of a seed."""
+    simulation = Simulation(seed)
+    with planted(bugs[0]) if bugs else nullcontext():
+        outcome = simulation.run()
+    print(simulation.plan, "", *simulation.trace(topics), "", sep="\n")
+    print(f"seed {seed}, digest {outcome.digest}: {outcome.failure or 'all checks passed'}")
+    return int(bool(outcome.failure))
+
+
+def sweep(seeds: range, workers: int) -> int:
+    """Print each seed that fails, then what the seeds have reached and how fast they ran."""
+    times: Counter[str] = Counter()
+    reached: Counter[str] = Counter()
+    done = failed = 0
+    simulated_s = cpu_s = settled_s = 0.0
+    with suppress(KeyboardInterrupt):
+        for outcome, took_s in _each(_timed, seeds, workers, "seeds"):
+            done, simulated_s, cpu_s = done + 1, simulated_s + outcome.simulated_s, cpu_s + took_s
+            settled_s = max(settled_s, outcome.settled_s)
+            times += outcome.counts
+            reached.update(outcome.counts.keys())
+            if outcome.failure:
+                failed += 1
+                print(f"{outcome.failure}\n    {COMMAND} --seed {outcome.seed}", flush=True)
+    if done:
+        print(f"{'times':>10} {'seeds':>7}")
+        print(*(f"{times[name]:>10,} {reached[name]:>7,}  {name}" for name in sorted(times)), sep="\n")
+        print(
+            f"{simulated_s / 3_600:,.1f} simulated hours in {cpu_s:,.0f} CPU s: {simulated_s / cpu_s:,.0f} times real"
+            f" time, {cpu_s / done:.2f} s a seed. The slowest seed settled {settled_s:.0f} s after its last fault."
+        )
+    print(f"{done:,} of {len(seeds):,} seeds from {seeds.start} on, {failed:,} failed")
+    return 1 if failed else 128 + signal.SIGINT if done < len(seeds) else 0
+
+
+def hunt(bugs: Sequence[str], seeds: range, workers: int) -> int:
+    """Print how many seeds it takes to find each bug."""
+    needed = []
+    with suppress(KeyboardInterrupt):
+        for name, outcome in _each(partial(_first_failure, seeds), bugs, workers, "bugs"):
+            if outcome is None:
+                print(f"{BUGS[name].role:<10} {name:<27} NOT FOUND in {len(seeds):,} seeds", flush=True)
+                continue
+            needed.append(outcome.seed - seeds.start + 1)
+            print(f"{BUGS[name].role:<10} {name:<27} {needed[-1]:>4}  {outcome.failure.splitlines()[0][:70]}")
+            print(f"    {COMMAND} --seed {outcome.seed} --bug {name}", flush=True)
+    print(
+        f"{len(needed)} of {len(bugs)} bugs found" + (f", after a median of {median(needed):g} seeds" if needed else "")
+    )
+    return int(len(needed) < len(bugs))
+
+
+def _first_failure(seeds: range, name: str) -> tuple[str, Outcome | None]:
+    """Return the first seed that fails with a bug and passes without it. Seeds without its role only count."""
+    _warm_up()
+    for seed in seeds:
+        if any(BUGS[name].role in roles for roles in plan_of(seed).workers):
+            with planted(name):
+                outcome = Simulation(seed).run()
+            if outcome.failure and not Simulation(seed).run().failure:
+                return name, outcome
+    return name, None
+
+
+def _timed(seed: int) -> tuple[Outcome, float]:
+    _warm_up()
+    began = time.process_time()
+    return Simulation(seed).run(), time.process_time() - began
+
+
+@cache
+def _warm_up() -> None:
+    """Compile the kernels outside the measurement, and hide the modules from the garbage collector."""
+    Simulation(0).run()
+    gc.collect()
+    gc.freeze()
+
+
+def _each(work: Callable[[T], R], items: Sequence[T], workers: int, what: str) -> Iterator[R]:
+    """Yield the results in order, with a progress bar."""
+    with Bar() as bar:
+        if workers == 1:
+            yield from bar.track(map(work, items), len(items), description=what)
+            return
+        with multiprocessing.get_context("spawn").Pool(workers, signal.signal, (signal.SIGINT, signal.SIG_IGN)) as pool:
+            yield from bar.track(pool.imap(work, items), len(items), description=what)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

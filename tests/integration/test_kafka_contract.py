@@ -1,0 +1,17 @@
+"""Apache Kafka passes the contract that the simulation's cluster is held to."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+import pytest
+from confluent_kafka import Consumer, Producer
+
+from quorum.streams.kafka.settings import Kafka
+from tests.contracts.kafka import CHECKS, Cluster
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_kafka_keeps_the_contract(kafka: Kafka, check: Callable[[Cluster], None]) -> None:
+    check(Cluster(kafka, Consumer, Producer, time.sleep))

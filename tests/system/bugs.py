@@ -1,0 +1,135 @@
+"""Bugs to plant in the roles, to show that the simulation finds them.
+
+Each is a patch of one function. It is compiled and swapped in for a run; no file changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import NamedTuple
+
+from tests.system.seams import functions_of
+
+
+class Bug(NamedTuple):
+    role: str
+    """A role that a seed must run to reach the bug."""
+    module: str
+    right: str
+    wrong: str
+
+
+BUGS = {
+    "resumes-before-fencing": Bug(
+        "sequencer",
+        "streams.journal.writer",
+        "self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return self._recover()",
+        "found = self._recover()\n"
+        "        self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return found",
+    ),
+    "new-transactional-id": Bug(
+        "sequencer",
+        "streams.journal.writer",
+        'f"sequencer-{self._partition}-{number}"',
+        'f"sequencer-{self._partition}-{number}-{sum(self.seqs.values())}"',
+    ),
+    "forgets-ids-at-restart": Bug(
+        "sequencer", "streams.journal.sequencer", "self._intake.remember(self._journal.open())", "self._journal.open()"
+    ),
+    "saves-offset-of-held-input": Bug("sequencer", "streams.journal.inputs", "= source.taken\n", "= source.read\n"),
+    "reads-uncommitted": Bug("sequencer", "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
+    "progress-before-delivery": Bug(
+        "desk", "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
+    ),
+    "misses-gap": Bug("desk", "streams.desk.worker", "has_new_trust or self._has_gaps(by_book)", "has_new_trust"),
+    "snapshot-ahead-of-state": Bug("desk", "streams.desk.worker", "self._resume_at.get(name, 0)", "self._offset or 0"),
+    "applies-redelivered-entry": Bug(
+        "desk", "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
+    ),
+    "commits-past-open-request": Bug(
+        "gateway", "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
+    ),
+    "forgets-spending": Bug("gateway", "streams.models.accounts", "            account.apply(call)\n", ""),
+    "calls-before-logging": Bug(
+        "gateway", "streams.models.calls", "if isinstance(event, ModelCallStarted):", "if self.failure:"
+    ),
+    "repeats-fills": Bug("executor", "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
+    "takes-repeated-order": Bug(
+        "executor", "streams.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
+    ),
+    "saves-end-of-fills": Bug(
+        "executor",
+        "streams.paper.executor",
+        "fills=self._fills_end)",
+        "fills=bounds_of(self._kafka, [(FILLS, self._partition)])[FILLS, self._partition][1])",
+    ),
+    "places-before-logging": Bug(
+        "venue",
+        "streams.executor.driver",
+        "        if events:\n            self._log.append(events)\n",
+        "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
+        "        if self.unlogged and not commands:\n"
+        "            self._log.append(self.unlogged)\n"
+        "            self.unlogged = []\n",
+    ),
+    "timeout-means-refused": Bug(
+        "venue",
+        "streams.executor.driver",
+        "result = m.Failure()",
+        "from quorum.schemas.venue import Refusal\n"
+        "                result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure()",
+    ),
+    "no-fencing-at-venue": Bug(
+        "venue", "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
+    ),
+    "ignores-plan": Bug(
+        "archiver", "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
+    ),
+    "no-seek-after-failure": Bug(
+        "archiver", "streams.lake.archiver", "            self._consumer.seek(TopicPartition(*place, done.first))\n", ""
+    ),
+}
+
+
+@contextmanager
+def planted(name: str) -> Iterator[None]:
+    """Run the block with a bug. Raises ValueError if its patch no longer fits the code."""
+    bug = BUGS[name]
+    module = import_module(f"quorum.{bug.module}")
+    path = str(module.__file__)
+    source = Path(path).read_text("utf-8")
+    if source.count(bug.right) != 1:
+        raise ValueError(f"bug {name}: {path} must contain {bug.right!r} once; adapt the patch in {__file__}")
+    right, wrong = (
+        dict(_codes(compile(text, path, "exec"))) for text in (source, source.replace(bug.right, bug.wrong))
+    )
+    changed: dict[FunctionType, CodeType] = {
+        function: function.__code__
+        for function in functions_of(module)
+        if _text(right.get(function.__qualname__)) != _text(wrong.get(function.__qualname__))
+    }
+    if len(changed) != 1:
+        raise ValueError(f"bug {name}: changes {len(changed)} functions instead of one; adapt the patch in {__file__}")
+    try:
+        for function in changed:
+            function.__code__ = wrong[function.__qualname__]
+        yield
+    finally:
+        for function, code in changed.items():
+            function.__code__ = code
+
+
+def _codes(code: CodeType) -> Iterator[tuple[str, CodeType]]:
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant.co_qualname, constant
+            yield from _codes(constant)
+
+
+def _text(code: object) -> object:
+    """Return what a piece of code does, without its line numbers."""
+    return (code.co_code, code.co_names, [*map(_text, code.co_consts)]) if isinstance(code, CodeType) else code

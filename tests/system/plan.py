@@ -1,0 +1,128 @@
+"""What a seed runs: its books, its workers and its mix of faults.
+
+Each seed leaves out many kinds of fault and some roles (swarm testing). With all faults at once, the frequent ones
+would keep the system from ever reaching the states in which the rare ones do harm.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from decimal import Decimal
+from itertools import count
+from random import Random
+from typing import Any
+
+import msgspec
+
+from quorum.schemas.book.book import Book
+from quorum.schemas.venue import Market
+from quorum.streams.kafka.settings import partition_of
+from quorum.streams.live import ROLES
+
+BTC, ETH = "BTC/USDT@test", "ETH/USDT@test"
+MARKET = Market(
+    instrument=BTC,
+    kind="spot",
+    base="BTC",
+    quote="USDT",
+    lot_size=Decimal("0.0001"),
+    tick_size=Decimal("0.01"),
+    min_notional=Decimal(5),
+    maker_bps=Decimal(10),
+    taker_bps=Decimal(10),
+    has_oco=True,
+)
+VENUE = "test"
+OF_PROCESSES = ("kill", "restart", "pause", "stall", "partition", "clock jump", "extra worker")
+OF_SERVICES = ("broker outage", "leader election", "store outage")
+OF_REQUESTS = ("store errors", "model errors", "venue errors", "bad inputs")
+"""Faults that strike single requests, at a rate."""
+
+
+@dataclass(frozen=True)
+class Plan:
+    books: tuple[Book, ...]
+    workers: tuple[tuple[str, ...], ...]
+    """Roles of each process."""
+    has_names: bool
+    """Whether workers have fixed names, and so are static members of their groups."""
+    archived: tuple[str, ...]
+    segment_s: float
+    faults: tuple[str, ...]
+    fault_every_s: float
+    error_rate: float
+    duration_s: float
+    """How long faults strike."""
+    latency_s: float
+    doze_s: float
+
+    def __str__(self) -> str:
+        books = ", ".join(
+            f"{book.name} (partition {partition_of(book.name)}{', asks models' * bool(book.asked)})"
+            for book in self.books
+        )
+        return (
+            f"books: {books}\n"
+            f"workers{' with fixed names' * self.has_names}: {', '.join('+'.join(each) for each in self.workers)}\n"
+            f"archived: {', '.join(self.archived) or 'nothing'}\n"
+            f"faults, about every {self.fault_every_s:g} s for {self.duration_s:g} s: {', '.join(self.faults)}"
+        )
+
+
+def plan_of(seed: int) -> Plan:
+    rng = Random(f"plan {seed}")
+    kinds = rng.choice([["paper"], ["paper"], ["real"], ["real"], ["paper", "real"], ["paper", "other"]])
+    partitions = [rng.randrange(2) for _ in kinds]
+    books = tuple(_book(rng, kind, partition) for kind, partition in zip(kinds, partitions, strict=True))
+    topics = ["ticks", "journal", "orders", "fills", "progress", "snapshots", "dead-letters"]
+    archived = tuple(rng.sample(topics, 2)) if rng.random() < 0.4 else ()
+    roles = [role for role in ROLES if role != "gateway" or any(book.asked for book in books)]
+    everything = (*roles, *["archiver"] * bool(archived))
+    layouts: list[list[tuple[str, ...]]] = [[everything], [everything] * 2, [(role,) for role in everything]]
+    workers = (*rng.choice(layouts), *[("venue",)] * ("real" in kinds))
+    faults = [
+        fault for fault in OF_PROCESSES + OF_SERVICES if rng.random() < 0.4 and (archived or "store" not in fault)
+    ]
+    return Plan(
+        books=books,
+        workers=workers,
+        has_names=rng.random() < 0.5,
+        archived=archived,
+        segment_s=rng.choice([10, 20]),
+        faults=(*(faults or ["kill"]), *(fault for fault in OF_REQUESTS if rng.random() < 0.5)),
+        fault_every_s=rng.choice([4, 8, 16]),
+        error_rate=rng.choice([0.02, 0.1, 0.3]),
+        duration_s=rng.choice([45, 70, 110]),
+        latency_s=rng.choice([0.0005, 0.002, 0.02]),
+        doze_s=0 if rng.random() < 0.03 else rng.choice([2, 8, 8]),
+    )
+
+
+def _book(rng: Random, kind: str, partition: int) -> Book:
+    """Return a book that trades every few seconds."""
+    name = next(name for n in count(1) if partition_of(name := f"{kind}{n}") == partition)
+    instruments = [BTC] if kind == "real" else rng.choice([[BTC], [BTC], [ETH], [BTC, ETH]])
+    sizes = {"lot_size": str(MARKET.lot_size), "tick_size": str(MARKET.tick_size), "shortable": kind != "real"}
+    settings: dict[str, Any] = {
+        "name": name,
+        "currency": "USDT",
+        "instruments": [{"id": each, **sizes} for each in instruments],
+        "features": {"bar_s": 2, "ema_fast": 2, "ema_slow": 3, "rsi": 2, "atr": 2},
+        "text": {"keys": ["BTC"]},
+        "strategy": {"mode": "advisory", "stop_atr": rng.choice([1, 3]), "target_atr": rng.choice([2, 6])},
+        "risk": {"order_pct": 20, "max_exposure_pct": rng.choice([30, 100]), "manual_trades": True},
+        "venue": {"latency_ms": rng.choice([5, 100, 1_500])},
+        "mark_every_min": 1,
+    }
+    if rng.random() < 0.35:
+        prices = {"usd_per_million_prompt_tokens": "1", "usd_per_million_reply_tokens": "100", "max_reply_tokens": 100}
+        hosted = {"kind": "openai", "model_id": name, "endpoint": "http://127.0.0.1:1", **prices}
+        settings |= {
+            "models": {"hosted": hosted, "trend": {"kind": "trend"}},
+            "analysts": {"models": ["hosted", "trend"], "every_min": 1, "news_cooldown_s": 5, "deadline_s": 15},
+            "budget": {"per_day_usd": rng.choice(["0.04", "0.08", "10"])},
+        }
+    if kind == "real":
+        limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss"), 10**6)
+        settings["accounts"] = {VENUE: {"exchange": "binance", "max_orders_per_day": rng.choice([3, 999]), **limits}}
+    return msgspec.convert(settings, Book)

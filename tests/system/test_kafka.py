@@ -1,0 +1,25 @@
+"""The simulation's cluster passes the contract that Apache Kafka passes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+
+from tests.contracts.kafka import CHECKS, Cluster
+from tests.system.kafka.broker import Broker
+from tests.system.kafka.consumer import Consumer
+from tests.system.kafka.producer import Producer
+from tests.system.kernel import Kernel
+from tests.system.seams import simulated
+from tests.system.workers import KAFKA
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_the_simulated_cluster_keeps_the_contract(check: Callable[[Cluster], None]) -> None:
+    for seed in range(10):
+        broker = Broker(kernel := Kernel(seed))
+        cluster = Cluster(KAFKA, partial(Consumer, broker), partial(Producer, broker), kernel.sleep)
+        with simulated(broker, {}):
+            kernel.run(partial(check, cluster))

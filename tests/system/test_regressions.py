@@ -1,0 +1,105 @@
+"""Bugs that the simulation has found. Each test stages its fault, because a seed changes with the code."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import replace
+from itertools import count
+from typing import cast
+
+from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.codec import encode
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.operations import ProcessingFailed
+from quorum.streams.desk.app import DeskAgent
+from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.sequencer import Sequencer
+from quorum.streams.journal.writer import Journal
+from quorum.streams.kafka.reading import entries_of, read_back, read_own
+from quorum.streams.kafka.settings import partition_of
+from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.ops.changes import change_request
+from tests.system.kafka.broker import Broker
+from tests.system.kernel import FOREVER_S, START, Kernel, Process
+from tests.system.plan import BTC, plan_of
+from tests.system.run import Simulation
+from tests.system.seams import simulated
+from tests.system.threads import Event
+from tests.system.workers import KAFKA
+
+BOOK = next(book for seed in count() for book in plan_of(seed).books if book.accounts and not book.asked)
+PARTITION = partition_of(BOOK.name)
+WORKERS = (("sequencer",), ("desk",), ("venue",))
+CALM = replace(
+    plan_of(0), books=(BOOK,), workers=WORKERS, archived=(), faults=(), fault_every_s=FOREVER_S, duration_s=90
+)
+
+
+def process_of(simulation: Simulation, role: str) -> Process:
+    return next(process for process in simulation.kernel.processes if process.name.startswith(role))
+
+
+def test_the_venue_executor_books_its_trades_although_its_clock_was_ahead_for_a_while() -> None:
+    simulation = Simulation(1, CALM)
+    for at_s, skew_s in ((2, 3_600), (70, 0)):
+        at, skew = START + at_s * NS_PER_S, skew_s * NS_PER_S
+        simulation.kernel.at(at, lambda skew: setattr(process_of(simulation, "venue"), "skew", skew), skew)
+    outcome = simulation.run()
+    assert outcome.failure == ""
+    assert outcome.counts["trade at the venue"]
+
+
+def test_a_new_book_gets_what_its_executor_writes_before_the_sequencer_knows_the_book() -> None:
+    simulation = Simulation(1, CALM)
+    books = simulation.broker.topics["books"][PARTITION]
+
+    class PauseAtFirstRecord:
+        def notify(self) -> None:
+            if len(books.messages) == 1:
+                process_of(simulation, "sequencer").paused_until = simulation.kernel.after(5)
+
+    books.readers[PauseAtFirstRecord()] = None
+    assert simulation.run().failure == ""
+    assert simulation.broker.topics["fills"][PARTITION].written_at[0] < books.written_at[0] + 5 * NS_PER_S
+
+
+def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current() -> None:
+    broker = Broker(kernel := Kernel(1))
+
+    def hand_over() -> None:
+        journal = Journal(KAFKA, PARTITION)
+        journal.open()
+        journal.write([journal.entry(change_request(BOOK, "test"), BOOK.name)])
+        for has_entry in (True, False, True):  # a record without entries carries only the input positions
+            journal.write([journal.entry(journal.clock(BOOK.name, kernel.now), BOOK.name)] if has_entry else [])
+        kernel.sleep(1)
+        records = [(each.offset() or 0, each.value() or b"") for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
+        for share in ([records[0], records[2]], [records[3]]):  # another desk had the partition for records[1]
+            desk = DeskAgent(KAFKA)
+            for offset, value in share:
+                desk.process(PARTITION, offset, value)
+            desk.save()
+        assert not any(read_own(each.value(), ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
+        assert desk.partitions[PARTITION].hosts[BOOK.name].seq == 3
+
+    with simulated(broker, {}):
+        kernel.run(hand_over)
+
+
+def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_clock() -> None:
+    broker = Broker(kernel := Kernel(1))
+    ahead = kernel.after(1.4)  # of the clock entries at 0.5 s and 1 s, and within the allowed skew
+    tick = TradeTicked(id="tick", key=BTC, occurred_at=ahead, observed_at=ahead, price=1.0, size=1.0)
+    broker.topics["ticks"][0].append((None, encode(tick), None, START // NS_PER_MS), None, START)
+
+    def sequence() -> None:
+        stopping = Event(kernel)
+        kernel.at(kernel.after(3), lambda _: stopping.set())
+        kernel.sleep(0.5)
+        Sequencer(KAFKA, PARTITION, Registry(KAFKA, [BOOK]), start="earliest").run(cast("threading.Event", stopping))
+        ids = [entry.id for each in read_back(KAFKA, JOURNAL, PARTITION, 0) for entry in entries_of(each.value())]
+        assert ids[0] == tick.id
+        assert len(set(ids)) == len(ids) > 3
+
+    with simulated(broker, {}):
+        kernel.run(sequence)

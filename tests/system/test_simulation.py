@@ -1,0 +1,64 @@
+"""A few seeds of the whole system, and the simulation's own promises. `make simulate` runs thousands."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from benchmarks.simulation import main
+from tests.system.bugs import BUGS, planted
+from tests.system.run import COMMAND, Simulation
+
+SEEDS = range(16)
+ROOT = Path(__file__).parents[2]
+
+
+def test_the_system_survives_its_faults(capsys: pytest.CaptureFixture[str]) -> None:
+    status = main(["--seeds", str(len(SEEDS)), "--workers", "1"])
+    printed = capsys.readouterr().out
+    assert status == 0, printed
+    for state in (
+        "fault: kill",
+        "zombie",
+        "log: caught up",
+        "trade at the venue",
+        "paid model call",
+        "segment archived",
+    ):
+        assert state in printed
+
+
+def test_a_seed_repeats_in_another_process_with_another_hash_seed() -> None:
+    seeds = (2, 1, 0)
+    script = f"from tests.system.run import Simulation; print(*(Simulation(n).run().digest for n in {seeds}))"
+    environment = os.environ | {"PYTHONHASHSEED": "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"}
+    other = subprocess.run([sys.executable, "-c", script], cwd=ROOT, env=environment, capture_output=True, check=True)
+    digests = [Simulation(seed).run().digest for seed in reversed(seeds)]
+    assert other.stdout.decode().split() == digests[::-1]
+    assert len(set(digests)) == len(seeds)
+
+
+@pytest.mark.parametrize("name", BUGS)
+def test_each_bug_can_be_planted(name: str) -> None:
+    with planted(name):
+        pass
+
+
+def test_a_planted_bug_is_found_and_the_printed_command_shows_it(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--planted", "--bug", "repeats-fills", "--seeds", "100", "--workers", "1"]) == 0
+    _, _, arguments = capsys.readouterr().out.splitlines()[1].partition(COMMAND)
+    assert main([*arguments.split(), "--show", "fills"]) == 1
+    trace = capsys.readouterr().out
+    assert "book resumed" in trace
+    assert "OrderAccepted" in trace
+    assert "duplicated: fills has" in trace.splitlines()[-1]
+
+
+@pytest.mark.parametrize("arguments", ["--seeds 0", "--seed -1", "--show fills", "--bug repeats-fills", "--bug none"])
+def test_the_command_rejects_what_it_cannot_do(arguments: str) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main(arguments.split())

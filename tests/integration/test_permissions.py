@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -19,6 +20,7 @@ from confluent_kafka import KafkaException, Message, Producer
 from confluent_kafka.admin import AclOperation, ResourceType
 
 from deploy.kafka.broker import Broker, free_port
+from deploy.terraform.rotation import rotate
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import encode
@@ -269,3 +271,11 @@ def test_acl_verify_fails_without_an_authorizer(broker: Kafka, monkeypatch: pyte
     ended = quorum("acl", "verify")
     assert (ended.code, ended.out) == (3, "")
     assert ended.err.endswith(" has no authorizer; set authorizer.class.name on its brokers\n")
+
+
+def test_the_password_rotation_logs_in_like_a_client(guarded: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    host, port = guarded.login.split(":")
+    monkeypatch.setattr(rotate, "connect", lambda _: socket.create_connection((host, int(port))))  # without TLS
+    assert rotate.accepts(guarded.login, "desk", PASSWORD)
+    assert not rotate.accepts(guarded.login, "desk", "wrong")
+    assert not rotate.accepts(guarded.login, "nobody", PASSWORD)

@@ -1,0 +1,58 @@
+# docs/kubernetes.md explains how to install and upgrade.
+
+# REPOSITORY@sha256:DIGEST. With a tag, a restart could upgrade one role and not the others.
+image: ""
+imagePullSecrets: []
+
+kafka:
+  bootstrap: ""
+  # plaintext, ssl, sasl_plaintext or sasl_ssl. Each role logs in with the Secret RELEASE-kafka-ROLE, which has the keys
+  # username and password for SASL, or tls.crt and tls.key for ssl.
+  security: sasl_ssl
+  saslMechanism: SCRAM-SHA-512
+  # Secret whose ca.crt signed the brokers' certificates. Empty: the system's CAs.
+  caSecret: ""
+  namespace: ""
+
+# Where the archiver writes, as s3://BUCKET/PREFIX.
+lake: ""
+
+# Books, their Python files, feeds.yaml and alerts.yaml, by name: --set-file 'files.btc\.yaml=btc.yaml'.
+# Pods see them in /books, and trust every .py file.
+files: {}
+
+# False stops all workers and keeps their volumes, as the first step of an upgrade.
+running: true
+
+# Books are spread over eight partitions, so more than eight replicas are idle. Each role, feed and account also takes:
+#   envSecret       a Secret whose keys become environment variables, such as a model provider's key for the gateway
+#   env             other environment variables
+#   serviceAccount  annotations of its service account, such as the archiver's IAM role
+#   resources       instead of the default below
+roles:
+  sequencer: {replicas: 1}
+  desk: {replicas: 1}
+  gateway: {replicas: 1}
+  executor: {replicas: 1} # trades on paper
+  archiver: {replicas: 1}
+  alerts: {replicas: 0} # needs alerts.yaml in `files`
+  bars: {replicas: 0}
+  sentiment: {replicas: 0}
+
+# Feeds of feeds.yaml, each with its Kafka user: `binance: {user: prices}`, `posts: {user: texts, envSecret: x-token}`.
+feeds: {}
+
+# Accounts that trade REAL MONEY: `- {book: real, venue: binance, envSecret: binance-keys}`. The book's file is
+# BOOK.yaml. Add `keyCannotWithdraw: true` once you have checked that, at a venue that does not say.
+realAccounts: []
+
+# A worker uses one core at most.
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 2Gi}
+
+# Class of the small volumes that keep the digests of trusted code. Empty: the cluster's default.
+storageClass: ""
+
+# Who may read /metrics, which shows positions and equity, as NetworkPolicy peers. Empty: nobody.
+metricsFrom: []

@@ -1,0 +1,38 @@
+output "lake" {
+  description = "Address of the lake, for `--archive` and `quorum lake`."
+  value       = local.lake
+}
+
+output "brokers" {
+  description = "Value of QUORUM_KAFKA_BOOTSTRAP."
+  value       = local.brokers
+}
+
+output "outbound_addresses" {
+  description = "Addresses from which the workers reach a venue. Restrict its keys to them."
+  value       = aws_eip.nat[*].public_ip
+}
+
+output "secrets_to_fill" {
+  description = "Secrets that need a value before their workers can start."
+  value       = [for secret in aws_secretsmanager_secret.third_party : secret.name]
+}
+
+output "alarm_topic" {
+  description = "SNS topic for alarms and alerts."
+  value       = aws_sns_topic.alarms.arn
+}
+
+output "analyst_policy" {
+  description = "IAM policy for people who read the lake."
+  value       = aws_iam_policy.analyst.arn
+}
+
+output "run_task" {
+  description = "Value of `aws ecs run-task --cli-input-json`."
+  value = jsonencode({
+    cluster              = aws_ecs_cluster.this.name
+    launchType           = "FARGATE"
+    networkConfiguration = { awsvpcConfiguration = { subnets = aws_subnet.private[*].id, securityGroups = [aws_security_group.clients.id] } }
+  })
+}

@@ -1,0 +1,3 @@
+feeds:
+  binance: {kind: exchange, exchange: binance, symbols: [BTC/USDT]}
+  posts: {kind: x, keys: {BTC: [bitcoin, btc]}}

@@ -1,0 +1,43 @@
+"""Checks a container's command and environment with Quorum's own parsers, without running anything."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, get_args, get_type_hints
+
+import typer
+
+from quorum.cli.live.live import _check_options, worker
+from quorum.cli.main import app
+from quorum.streams.kafka.settings import Kafka, kafka_from
+
+COMMAND_LINE = typer.main.get_command(app)
+
+
+def parse(arguments: Sequence[str]) -> dict[str, Any]:
+    """Return the parameters of `quorum ARGUMENTS`. Raises if the command line would reject them."""
+    command: Any = COMMAND_LINE
+    rest = list(arguments)
+    while hasattr(command, "commands"):
+        command = command.commands[rest.pop(0)]
+    found: dict[str, Any] = command.make_context("quorum", rest).params
+    if arguments[0] == "worker":
+        _check_options(*(found[name] for name in ("role", "subject", "feeds", "lake", "topics")))
+    return found
+
+
+def worker_roles() -> set[str]:
+    """Return the roles that `quorum worker` offers."""
+    return set(get_args(get_type_hints(worker)["role"]))
+
+
+def user_of(parameters: Mapping[str, Any]) -> set[str]:
+    """Return the Kafka roles as which a worker may need to log in."""
+    if parameters["role"] == "feed":
+        return {"prices", "texts"}
+    return {"venue" if parameters["venue"] else parameters["role"]}
+
+
+def kafka_of(environment: Mapping[str, str]) -> Kafka:
+    """Return the Kafka settings in an environment. The files that it names are replaced by one that exists."""
+    return kafka_from({name: __file__ if name.endswith("_FILE") else value for name, value in environment.items()})

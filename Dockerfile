@@ -1,6 +1,8 @@
 # Image for a worker or any other `quorum` command: `docker build -t quorum:local .`. It runs as an unprivileged user
 # and by default writes only to /tmp. All dependencies are checked against the hashes in the lock.
 FROM python:3.12.11-slim-bookworm@sha256:519591d6871b7bc437060736b9f7456b8731f1499a57e22e6c285135ae657bf7 AS build
+# With the commit's time, which `make image` passes, the wheel and the compiled modules are the same in every build.
+ARG SOURCE_DATE_EPOCH=315532800
 WORKDIR /src
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1
 RUN python -m venv /opt/quorum
@@ -20,14 +22,15 @@ RUN pip wheel --quiet --no-index --no-build-isolation --no-deps --wheel-dir /dis
     && /opt/quorum/bin/pip install --quiet --no-index --no-deps /dist/quorum_trading-*.whl
 
 FROM python:3.12.11-slim-bookworm@sha256:519591d6871b7bc437060736b9f7456b8731f1499a57e22e6c285135ae657bf7
-RUN useradd --uid 10001 --no-create-home --shell /usr/sbin/nologin quorum \
+ARG SOURCE_DATE_EPOCH=315532800
+RUN useradd --no-log-init --uid 10001 --no-create-home --shell /usr/sbin/nologin quorum \
     && install -d -o quorum -m 700 /trusted
 COPY --from=build /opt/quorum /opt/quorum
 # Compiled kernels and the digests of trusted code need a writable folder.
 ENV PATH=/opt/quorum/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 NUMBA_CACHE_DIR=/tmp/numba
 # To keep the digests across restarts, mount a volume at /trusted and name it here, as docker-compose.yml does.
 ENV QUORUM_TRUST_DIR=/tmp/trusted
-ENV QUORUM_TRIAL_LOG=/tmp/trials.sqlite
+ENV QUORUM_TRIAL_LOG=/tmp/trials.sqlite QUORUM_CACHE_DIR=/tmp/cache QUORUM_TOKEN_DIR=/tmp/tokens
 USER 10001
 WORKDIR /tmp
 ENTRYPOINT ["quorum"]

@@ -97,6 +97,8 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
 	    --output-file requirements/train.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
+	@$(COMPILE) --group docs --output-file requirements/docs.lock
+	@$(COMPILE) --group infra --output-file requirements/infra.lock
 
 # The image's extras. It leaves out `local` (large), `postgres` (an LGPL driver) and those for research.
 EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib
@@ -105,15 +107,36 @@ EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --ex
 COMPILE = .venv-lock/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \
     --fork-strategy fewest --python-version 3.11 --generate-hashes --no-emit-index-url
 
-.PHONY: sbom
-sbom: .venv-sbom/.ready ## Write dist/sbom.cdx.json: all runtime dependencies, in CycloneDX format
-	@mkdir -p dist
-	@PYTHONWARNINGS=ignore .venv-sbom/bin/cyclonedx-py requirements --pyproject pyproject.toml --output-reproducible \
-	    --output-file dist/sbom.cdx.json requirements/runtime.lock
+.PHONY: dist
+dist: .venv-sbom/.ready ## Build the last commit's wheel, locks, SBOM and checksums in dist/
+	@$(RELEASE)
+
+.PHONY: release
+release: .venv-sbom/.ready ## Check that the last commit is a release, build it, and sign its tag
+	@$(RELEASE) --tag
+
+RELEASE = PATH="$(CURDIR)/.venv-sbom/bin:$$PATH" python deploy/release.py
+
+.PHONY: image
+image: ## Build the last commit's container image reproducibly (needs Buildah)
+	@source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && umask 022 && time=$$(git log -1 --format=%ct) && \
+	    git archive HEAD | tar --extract --no-same-permissions --directory "$$source" && \
+	    buildah build --timestamp "$$time" --build-arg SOURCE_DATE_EPOCH="$$time" --identity-label=false \
+	        --tag "quorum:$$(sed -n 's/^version = "\(.*\)"/\1/p' "$$source/pyproject.toml")" "$$source"
+
+.PHONY: infra
+infra: .venv/.ready .venv-infra/.ready .venv-tools/.ready ## Check the Terraform module and the Helm chart (needs micromamba)
+	@PATH="$(CURDIR)/.venv-tools/bin:$(CURDIR)/.venv-infra/bin:$$PATH" QUORUM_INFRA=1 CHECKPOINT_DISABLE=1 \
+	    TF_CLI_ARGS_init=-plugin-dir=$(CURDIR)/.venv-tools/plugins $(PY) -m pytest -q tests/infra
+
+.PHONY: docs
+docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broken link is an error
+	@.venv-docs/bin/mkdocs build --strict
 
 .PHONY: clean
 clean: ## Remove what the other targets have built
-	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-train .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf .venv-docs .venv-infra .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a
@@ -135,6 +158,14 @@ clean: ## Remove what the other targets have built
 
 .venv-sbom/.ready: requirements/sbom.lock requirements/setup.sh .venv-sbom/bin/python
 	@sh requirements/setup.sh .venv-sbom requirements/sbom.lock && touch $@
+
+.venv-docs/.ready .venv-infra/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
+	@sh requirements/setup.sh .venv-$* $< && touch $@
+
+.venv-docs/bin/python .venv-infra/bin/python: ;
+
+.venv-tools/.ready: deploy/tools.txt
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.venv-tools --channel conda-forge --file $< >/dev/null && touch $@
 
 .venv-peers/.ready: benchmarks/requirements-peers.txt benchmarks/peers/setup.sh .venv-peers/bin/python
 	@sh benchmarks/peers/setup.sh .venv-peers benchmarks/requirements-peers.txt && touch $@

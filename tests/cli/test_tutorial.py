@@ -22,7 +22,6 @@ def test_every_command_succeeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     for command in commands:
         result = quorum(*shlex.split(command))
         assert result.code == 0, (command, result)
-        print(command, result.out, result.err)
     assert [path for path in re.findall(r"`(runs/[^`]+)`", page) if not Path(path).exists()] == []
 
     orders = Path("runs/first/log/orders.jsonl")

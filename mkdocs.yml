@@ -120,6 +120,7 @@ nav:
           - executor.md
           - faust.md
           - faults.md
+          - simulation.md
           - threat-model.md
       - Models and learning:
           - voting.md

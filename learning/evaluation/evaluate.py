@@ -41,7 +41,7 @@ def evaluate(
     folders: Sequence[Path], data: Path, take: Mapping[Kind, int], on_progress: Callable[[int, int], None]
 ) -> Evaluation:
     """Measure the first model beside the others. Scores that may have looked ahead are kept out of its card."""
-    cards = {str(folder): read_card(folder) for folder in folders}
+    cards = {f"./{folder}" if str(folder) in VOTERS else str(folder): read_card(folder) for folder in folders}
     test = [example for example in sample(read_split(data, "test"), take) if example.kind in VOTING]
     if not test:
         raise ArchiveError(f"{data}: no example with a vote is left to test on; take more")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from math import log
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -11,9 +13,11 @@ import pytest
 from quorum.cli.book.files import build_book, read_settings
 from quorum.cli.book.promptfile import prompt_of
 from quorum.connectors.files.weights import TRAINED_KEY, read_weights
+from quorum.connectors.models.own.function import FunctionVoter
 from quorum.connectors.models.own.short import FORM, chances_of, opinion_of, short_prompt, shown
 from quorum.replay.measures.caveats import of_trading
 from quorum.replay.measures.standstill import TradingWatch
+from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import InstructionPart
@@ -73,3 +77,14 @@ def test_a_run_that_begins_in_the_training_period_says_so(tmp_path: Path, start:
     book = build_book(settings, EXAMPLES / "btc.yaml")
     caveats = " ".join(of_trading(book, TradingWatch(), 0, None, (start, AT + 10)))
     assert ("'trend' was trained on data until 2024-01-01 00:00" in caveats) == is_warned
+
+
+def test_the_example_asks_a_server_the_same_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
+    top = [{"token": " sell", "logprob": log(0.6)}, {"token": " buy", "logprob": log(0.2)}]
+    reply = {"choices": [{"logprobs": {"content": [top[0] | {"top_logprobs": top}]}}]}
+    send = Mock(return_value=BytesIO(msgspec.json.encode(reply)))
+    monkeypatch.setattr("urllib.request.urlopen", send)
+    voter = FunctionVoter(Code.of("served_voter.py", (EXAMPLES / "served_voter.py").read_text("utf-8")))
+    assert voter.answer(question()).said == opinion_of({"BUY": 0.25, "SELL": 0.75, "HOLD": 0.0}, 3_600_000)
+    (message,) = msgspec.json.decode(send.call_args.args[0].data)["messages"]
+    assert message["content"] == short_prompt(*shown(question()))

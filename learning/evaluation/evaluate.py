@@ -49,7 +49,7 @@ def evaluate(
     tables = compare(models, test, read_split(data, "train"), on_progress)
     digest = read_manifest(data).digest
     evaluation = Evaluation(data_sha256=digest, tables=tables, cautions=list(_cautions(cards, digest, test)))
-    name, card = next(iter(cards.items()))
+    name, card = next(iter(cards)), read_card(folders[0])  # another evaluation may have added scores meanwhile
     seen = {example.kind for example in test if 0 < example.at <= card.data_until}
     scores = {
         f"{kind}.{score}": metric

@@ -76,7 +76,7 @@ def _similar(texts: Sequence[str], others: Sequence[str]) -> set[str]:
         ours = _sketches(block)
         products, squares = ours @ theirs.T, np.outer((ours * ours).sum(axis=1), their_squares)
         is_alike = (products > 0) & (products * products >= SIMILAR**2 * squares)
-        found.update(block[i] for i in np.flatnonzero(is_alike.any(axis=1)))
+        found.update(block[i] for i in np.flatnonzero(is_alike.any(axis=1)).tolist())
     return found
 
 

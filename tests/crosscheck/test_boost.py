@@ -23,7 +23,7 @@ def examples(signal: float) -> Examples:
     """Return overlapping returns, with a feature that drifts like a price. Leaked outcomes would show as skill."""
     random = np.random.default_rng(0)
     level = random.normal(size=ROWS + HORIZON).cumsum()
-    hint, at = random.normal(size=ROWS), np.arange(0, 60 * ROWS, 60, np.float64)
+    hint, at = random.normal(size=ROWS), np.arange(0, 60 * ROWS, 60, dtype=np.float64)
     returns = level[HORIZON:] - level[:-HORIZON] + signal * hint
     return Examples(("hint", "time"), np.column_stack([hint, at]), at, at + HORIZON * 60, returns, HORIZON)
 

@@ -13,6 +13,8 @@ import msgspec
 from quorum.agents.rules.money import ZERO, add, subtract
 from quorum.agents.rules.order import DONE, TRANSITIONS, Status
 from quorum.schemas.book.book import Book
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import (
     CancelRequested,
     OrderAccepted,
@@ -65,10 +67,12 @@ class Breach(msgspec.Struct, frozen=True):
 
 
 def read_reply(book: Book, record: Record, key: bytes, at: int) -> Reply:
-    """Read a record as a sequencer would that has read no others."""
+    """Read a record as a sequencer would that has read no others. Refuse a future time, which a sequencer corrects."""
     accepted = Intake([book]).accept(record, at)
     if isinstance(accepted, RecordRefused):
         return Reply(record, key, at, refused=accepted.reason)
+    if decode(record.value).observed_at > at + MAX_CLOCK_SKEW_NS:
+        return Reply(record, key, at, refused="`observed_at` lies in the future; correct the executor's clock")
     event = accepted[0]
     return Reply(record, key, at, event if isinstance(event, OrderAnswer) else None)
 

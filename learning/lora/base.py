@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-import huggingface_hub
+import huggingface_hub.utils
 
 from quorum.learning.card import file_sha256
 from quorum.schemas.errors import ArchiveError

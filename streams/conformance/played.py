@@ -71,7 +71,7 @@ def read_reply(book: Book, record: Record, key: bytes, at: int) -> Reply:
     accepted = Intake([book]).accept(record, at)
     if isinstance(accepted, RecordRefused):
         return Reply(record, key, at, refused=accepted.reason)
-    if decode(record.value).observed_at > at + MAX_CLOCK_SKEW_NS:
+    if record.value and decode(record.value).observed_at > at + MAX_CLOCK_SKEW_NS:
         return Reply(record, key, at, refused="`observed_at` lies in the future; correct the executor's clock")
     event = accepted[0]
     return Reply(record, key, at, event if isinstance(event, OrderAnswer) else None)

@@ -12,17 +12,19 @@ from quorum.agents.pipeline import Desk
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.lessons import RagSettings
+from quorum.schemas.book.rollout import Candidate, RolloutSettings
 from quorum.strategies.runtime import REPLAY
 from tests.strategies.rules import rule_book, rule_file
 
 RULE = rule_file("return FLAT")
 FUTURE = Instrument(id="ES@x", kind="future", expiry="2030-03-15T13:30:00Z")
 EXITS = ExitSettings(follow_rule=True)
+ROLLOUT = RolloutSettings(candidates=(Candidate(model="m1", replaces="m0"),))
 BOOKS = (
     replace(rule_book(RULE, models=3), instruments=(FUTURE,), exits=EXITS, rag=RagSettings()),
-    rule_book(replace(RULE, files=()), models=3),
+    replace(rule_book(replace(RULE, files=()), models=3), rollout=ROLLOUT),
 )
-"""A book with a rule and a future, and one with a model."""
+"""A book with a rule and a future, and one with a model and a candidate."""
 STEP = re.compile(r"(?P<events>[A-Z]\w+(?:, [A-Z]\w+)*) ─▶ (?P<agents>[a-z]+(?:, [a-z]+)*)")
 ANSWER = re.compile(r"(?P<agent>[a-z]+) ─ (?P<event>[A-Z]\w+)")
 

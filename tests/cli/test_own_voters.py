@@ -124,7 +124,7 @@ def test_commands_that_run_a_book_trust_its_files(command: str, monkeypatch: pyt
     monkeypatch.setattr("quorum.streams.ops.changes.request_changes", Mock())
     monkeypatch.setattr("quorum.streams.journal.registry.Registry.load", Mock())
     monkeypatch.setattr("quorum.cli.live.books.changes_of", Mock(return_value=[]))
-    monkeypatch.setattr("quorum.cli.live.live.ExitStack", Mock(side_effect=QuorumError("would run now")))
+    monkeypatch.setattr("quorum.streams.shutdown.stop_on_signal", Mock(side_effect=QuorumError("would run now")))
     write_book()
     assert quorum(*command.split(), "book.yaml").err in ("", "quorum: would run now\n")
     assert is_trusted(Code.of("mine.py", IMPURE)) == (command != "books plan")

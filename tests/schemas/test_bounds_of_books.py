@@ -6,9 +6,10 @@ from math import inf, isfinite, nan, nextafter
 from typing import Any, cast
 
 import pytest
-from msgspec import convert, inspect, json
+from msgspec import convert, inspect, json, to_builtins
 
 from quorum.schemas.book.book import Book, book_of, settings_of
+from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from tests.schemas.numbers import NUMBERS_OF_A_BOOK, Number
@@ -36,6 +37,12 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
     if "take_profits" in number.path:
         book["exits"] = {"take_profits": [{"at_atr": 1, "close_pct": 1}]}
+    if "trained" in number.path:
+        weights = {"path": "/m", "sha256": "0", "trained": {"form": "f", "horizon_ms": 1, "data_until": 0}}
+        code = to_builtins(Code.of("m.py", "")) | {"files": [weights]}
+        files = {"strategy": {"rule": code}, "risk": {"code": code}}
+        files["models"] = {"m": {"kind": "trend"} | ({"code": code} if "code" in number.path else {"weights": weights})}
+        book[number.path[0]] = files[number.path[0]]
     node: Any = book
     for step, following in zip(number.path, number.path[1:], strict=False):
         node = node[step] if isinstance(node, list) else node.setdefault(step, [] if following == 0 else {})

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.operations import AlertRaised
 
 NEVER = 2**63 - 1
 """A time that is never reached."""
@@ -144,6 +145,10 @@ class Agent(Generic[S]):
         fields["id"], fields["key"] = "", key or self.book.name
         fields["occurred_at"] = fields["observed_at"] = 0
         return self.derive(kind(**fields), cause)
+
+    def refusal(self, command: Event, text: str) -> AlertRaised:
+        """Create the warning that a command has no effect."""
+        return self.emit(AlertRaised, command, severity="warning", text=text, refuses=command.id)
 
     def derive(self, draft: E, cause: Event) -> E:
         """Complete a draft, which has its key and its own fields, as a derived event. Cheaper than `emit`."""

@@ -157,10 +157,7 @@ class Consensus(Agent[ConsensusState]):
         model = event.model
         struck = [(key, each) for key, each in self.state.open.items() if model in each.models]
         for _, question in struck:
-            weight = question.weights.get(model)
-            question.votes[model] = Vote(
-                model=model, action="HOLD", confidence=0.0, verdict="", failure=DEMOTED, weight=weight
-            )
+            question.votes[model] = _no_vote(question, model, DEMOTED)
         return [result for key, question in struck for result in self._settle(event, key, question)]
 
     def on_answer(self, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
@@ -348,12 +345,10 @@ def _in_words(vote: Vote) -> str:
 
 def _all_votes(question: OpenQuestion, missing: str) -> tuple[Vote, ...]:
     """Return the votes in the order in which the models were asked. `missing` is the failure of a silent model."""
-    votes, weights = question.votes, question.weights
-    return tuple(
-        [
-            votes[m]
-            if m in votes
-            else Vote(model=m, action="HOLD", confidence=0.0, verdict="", failure=missing, weight=weights.get(m))
-            for m in question.models
-        ]
-    )
+    votes = question.votes
+    return tuple([votes[m] if m in votes else _no_vote(question, m, missing) for m in question.models])
+
+
+def _no_vote(question: OpenQuestion, model: str, failure: str) -> Vote:
+    weight = question.weights.get(model)
+    return Vote(model=model, action="HOLD", confidence=0.0, verdict="", failure=failure, weight=weight)

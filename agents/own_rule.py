@@ -182,12 +182,12 @@ class OwnRule(Agent[OwnRuleState]):
             return ()
         if self.state.has_failed:
             text = f"{self._code.file} has failed; correct it or resume the book, then send the history again"
-            return (self.emit(AlertRaised, event, severity="warning", text=text, refuses=event.id),)
+            return (self.refusal(event, text),)
         try:
             adopt(self.graph, tuple(self.index_of), event.series, self.ahead.settled(), event.observed_at // NS_PER_S)
         except (ValueError, msgspec.DecodeError):
             text = f"the history was computed for other settings, so {self._code.file} warms up on live bars"
-            return (self.emit(AlertRaised, event, severity="warning", text=text, refuses=event.id),)
+            return (self.refusal(event, text),)
         return ()
 
     def on_book_resumed(self, event: BookResumed) -> Iterable[Event]:

@@ -121,7 +121,7 @@ class Lessons(Agent[LessonsState]):
     def on_review_requested(self, event: ReviewRequested) -> list[Event]:
         """Review the trades now."""
         if not self._settings.learn:
-            return [self._refuse(event, "the book does not learn; set `lessons.learn: true`")]
+            return [self.refusal(event, "the book does not learn; set `lessons.learn: true`")]
         return list(self._review(event))
 
     def _review(self, cause: Event) -> Iterator[Event]:
@@ -165,14 +165,14 @@ class Lessons(Agent[LessonsState]):
         """Put a waiting lesson in force."""
         lesson = self.state.lessons.get(event.lesson)
         if lesson is None or lesson.status != "waiting" or lesson.proposal.expires_at <= event.observed_at:
-            return [self._refuse(event, f"lesson {event.lesson} is in force already, has ended, or is unknown")]
+            return [self.refusal(event, f"lesson {event.lesson} is in force already, has ended, or is unknown")]
         return [self._apply(event, event.lesson, event.operator)]
 
     def on_lesson_dismissed(self, event: LessonDismissed) -> list[Event]:
         """End a lesson, and keep it from being proposed again."""
         lesson = self.state.lessons.get(event.lesson)
         if lesson is None:
-            return [self._refuse(event, f"lesson {event.lesson} has ended or is unknown")]
+            return [self.refusal(event, f"lesson {event.lesson} has ended or is unknown")]
         self.state.dismissed.append((self._expiry(event), lesson.proposal.conditions))
         return [self._end(event, event.lesson, "dismissed")]
 
@@ -188,9 +188,6 @@ class Lessons(Agent[LessonsState]):
         del self.state.lessons[key]
         self._reset_due()
         return self.emit(LessonEnded, cause, lesson=key, reason=reason)
-
-    def _refuse(self, command: Event, text: str) -> Event:
-        return self.emit(AlertRaised, command, severity="warning", text=text, refuses=command.id)
 
     def _expiry(self, cause: Event) -> int:
         return min(cause.observed_at + self._settings.ttl_days * NS_PER_DAY, LATEST_NS - 1)

@@ -153,7 +153,7 @@ class Risk(Agent[RiskState]):
             self._sizer.use(limits_with(self.book.risk, rules))
         except msgspec.ValidationError as error:
             text = f"rules not changed: {error}"[:MAX_NOTE_CHARS]
-            yield self.emit(AlertRaised, event, severity="warning", text=text, refuses=event.id)
+            yield self.refusal(event, text)
             return
         self.state.rules = rules
         changes = ", ".join(f"{name} {value:g}" for name, value in sorted(event.changes.items()))
@@ -311,7 +311,7 @@ class Risk(Agent[RiskState]):
         sizing = self.state.waiting.get(event.confirmation)
         if sizing is None:
             text = f"confirmation {event.confirmation} has no effect: it was answered before, has lapsed, or is unknown"
-            yield self.emit(AlertRaised, event, severity="warning", text=text, refuses=event.id)
+            yield self.refusal(event, text)
             return
         denial = self._resize(event.observed_at, sizing)
         if denial is None:

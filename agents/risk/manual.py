@@ -24,7 +24,6 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import Command, TradeRequested, TradeWithdrawn
 from quorum.schemas.events.decisions import ScheduleEnded, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
-from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 MAX_AGE_S = 60
@@ -145,7 +144,7 @@ class Manual(Agent[ManualState]):
         return answers or self._refuse(event, f"request {event.request} was not withdrawn: {why}")
 
     def _refuse(self, command: Command, text: str) -> Iterable[Event]:
-        return (self.emit(AlertRaised, command, severity="warning", text=text[:MAX_NOTE_CHARS], refuses=command.id),)
+        return (self.refusal(command, text[:MAX_NOTE_CHARS]),)
 
     # Who trades an instrument
 

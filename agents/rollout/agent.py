@@ -211,7 +211,7 @@ class Rollout(Agent[RolloutState]):
     def on_promotion_requested(self, event: PromotionRequested) -> list[Event]:
         """Promote a candidate by one stage, if its record allows it."""
         if reason := self._unknown(event.model) or self.objection(event.model):
-            return [self._refuse(event, f"{event.model} cannot be promoted: {reason}")]
+            return [self.refusal(event, f"{event.model} cannot be promoted: {reason}")]
         stage = NEXT[self.state.trials[event.model].stage]
         return [self._move(event, event.model, stage, event.reason, event.operator)]
 
@@ -220,7 +220,7 @@ class Rollout(Agent[RolloutState]):
         trial = self.state.trials.get(event.model)
         if trial is None or trial.stage not in VOTING:
             reason = self._unknown(event.model) or "it has no vote"
-            return [self._refuse(event, f"{event.model} cannot be demoted: {reason}")]
+            return [self.refusal(event, f"{event.model} cannot be demoted: {reason}")]
         return [self._move(event, event.model, "shadow", event.reason, event.operator)]
 
     def on_book_changed(self, event: BookChanged) -> Iterator[Event]:
@@ -248,9 +248,6 @@ class Rollout(Agent[RolloutState]):
 
     def _unknown(self, model: str) -> str:
         return "" if model in self._seats else "it is not among rollout.candidates"
-
-    def _refuse(self, command: Event, text: str) -> Event:
-        return self.emit(AlertRaised, command, severity="warning", text=text, refuses=command.id)
 
 
 def version_of(book: Book, name: str) -> str:

@@ -56,6 +56,13 @@ _ESCAPED = re.compile(rb'(?:[^"\\]|\\.)*')
 """Matches the contents of a JSON string."""
 
 
+def open_run(folder: Path) -> RunDir:
+    """Return the run in a folder. Raises ArchiveError if there is none."""
+    if not (folder / BOOK).is_file():
+        raise ArchiveError(f"{folder}: is not the folder of a run: {BOOK} is missing")
+    return RunDir(folder)
+
+
 @contextmanager
 def new_run(out: Path) -> Iterator[Path]:
     """Yield a folder to write a run to. At the end, the new run replaces an earlier one in `out`.

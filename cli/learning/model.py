@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, envelope, send
-from quorum.schemas.errors import ArchiveError, QuorumError
+from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.learning.card import Card
@@ -128,12 +128,10 @@ def status(
 
 
 def _of_run(folder: Path) -> list[Status]:
-    from quorum.replay import rundir
     from quorum.replay.report.rollout import read_candidates
+    from quorum.replay.rundir import open_run
 
-    if not (folder / rundir.BOOK).is_file():
-        raise ArchiveError(f"{folder}: is not the folder of a run: {rundir.BOOK} is missing")
-    run = rundir.RunDir(folder)
+    run = open_run(folder)
     return [each.status for each in read_candidates(run, run.book())]
 
 
@@ -145,20 +143,18 @@ def _of_live(name: str) -> list[Status]:
     kafka = cluster()
     running_book(loaded_registry(kafka), name)
     desk = present_state(kafka, name).running.desk
-    return (
-        [
-            Status(
-                model=model,
-                incumbent=desk.rollout.incumbent(model),
-                stage=trial.stage,
-                standing=trial.record.standing(),
-                objection=desk.rollout.objection(model),
-            )
-            for model, trial in desk.rollout.state.trials.items()
-        ]
-        if desk
-        else []
-    )
+    if desk is None:
+        return []
+    return [
+        Status(
+            model=model,
+            incumbent=desk.rollout.incumbent(model),
+            stage=trial.stage,
+            standing=trial.record.standing(),
+            objection=desk.rollout.objection(model),
+        )
+        for model, trial in desk.rollout.state.trials.items()
+    ]
 
 
 @commands.command("promote")

@@ -20,7 +20,7 @@ from quorum.cli.replay.replay import INTERRUPTED, run_with_progress
 from quorum.cli.span import parse_span
 from quorum.replay.report.lessons import read_cases, read_lessons
 from quorum.replay.run import Run
-from quorum.replay.rundir import BOOK, RunDir
+from quorum.replay.rundir import open_run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -44,9 +44,7 @@ def is_path(argument: str) -> bool:
 
 def of_run(folder: Path) -> History:
     """Read a run. Raises ArchiveError if it is none, or did not record its trades."""
-    if not (folder / BOOK).is_file():
-        raise ArchiveError(f"{folder}: is not the folder of a run: {BOOK} is missing")
-    run = RunDir(folder)
+    run = open_run(folder)
     book, cases = run.book(), read_cases(run)
     if not cases and not book.lessons.learn:
         raise ArchiveError(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.span import parse_span
-from quorum.schemas.errors import ArchiveError, BookError
+from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
     from quorum.replay.report.results import Summary, Unlogged
@@ -201,12 +201,11 @@ def audit(
     from quorum.connectors.store.protocol import place_of
     from quorum.replay.audit.run import audit as repeat
     from quorum.replay.collector import gc_paused
-    from quorum.replay.rundir import BOOK
+    from quorum.replay.rundir import open_run
 
-    if not (run / BOOK).is_file():
-        raise ArchiveError(f"{run}: is not the folder of a run: {BOOK} is missing")
+    root = open_run(run).root
     with gc_paused():
-        audited = repeat(run, None if archive is None else place_of(archive), code or ())
+        audited = repeat(root, None if archive is None else place_of(archive), code or ())
     market = f"{audited.market_events:,} market events and " if audited.market_events else ""
     sys.stdout.write(
         f"{run}: {audited.derived_events:,} derived events rebuilt from {market}{audited.journal_entries:,} journal"

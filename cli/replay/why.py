@@ -113,11 +113,9 @@ def _write(found: msgspec.Struct, as_json: bool, lines: Iterator[str]) -> None:
 
 
 def _run(run: Path) -> Path:
-    from quorum.replay.rundir import BOOK
+    from quorum.replay.rundir import open_run
 
-    if not (run / BOOK).is_file():
-        raise ArchiveError(f"{run}: is not the folder of a run: {BOOK} is missing")
-    return run
+    return open_run(run).root
 
 
 def _place(

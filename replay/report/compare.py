@@ -16,7 +16,7 @@ from quorum.replay.explain.evidence import shorten
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.replay.measures.trades import parse_iso
 from quorum.replay.report.results import Ended, Results, Summary, read_results
-from quorum.replay.rundir import BOOK, SUMMARY, RunDir
+from quorum.replay.rundir import SUMMARY, RunDir, open_run
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import UNREADABLE
@@ -36,9 +36,7 @@ class Finished(NamedTuple):
     @classmethod
     def read(cls, folder: Path) -> Finished:
         """Read a run's folder, and run no code from it. Raises ArchiveError if it has no run with metrics."""
-        if not (folder / BOOK).is_file():
-            raise ArchiveError(f"{folder}: is not the folder of a run: {BOOK} is missing")
-        book, path = RunDir(folder).book(), folder / SUMMARY
+        book, path = open_run(folder).book(), folder / SUMMARY
         if not path.is_file():
             raise ArchiveError(f"{folder}: has no {SUMMARY}; only a replay that ended without an error has metrics")
         try:

@@ -10,13 +10,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents.frame import Floats, Ints
+from quorum.agents.rollout.rounds import SIDES
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short import opinion_of
 from quorum.connectors.voters import Opinion, Voter
 from quorum.learning.data.examples import Example
 from quorum.schemas.events.verdicts import Action, TextPart, VerdictRequested
-
-SIDE: Mapping[Action, int] = {"BUY": 1, "HOLD": 0, "SELL": -1}
 
 
 class Said(NamedTuple):
@@ -68,7 +67,7 @@ def votes_of(ask: Ask, examples: Sequence[Example], on_vote: Callable[[], None])
 
 def sides_of(actions: Iterable[Action]) -> Ints:
     """Return actions as 1, 0 and -1."""
-    return np.array([SIDE[action] for action in actions], np.int64)
+    return np.array([SIDES[action] for action in actions], np.int64)
 
 
 def model_asked(model: LlamaVoter) -> Ask:
@@ -94,7 +93,7 @@ def offline_asked(voter: Voter) -> Ask:
 
 
 def always(action: Action) -> Ask:
-    """Give the same vote on everything, and claim no confidence."""
+    """Return a voter that always answers with this action, at a confidence of 0."""
     return lambda _: Said(action, 0.0)
 
 

@@ -1,4 +1,4 @@
-"""The outbox of the alerts worker: what people must be told, and how far each delivery has come."""
+"""The outbox of the alerts worker: the queued notices, and the state of each delivery."""
 
 from __future__ import annotations
 

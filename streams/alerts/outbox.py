@@ -69,7 +69,7 @@ class Outbox:
         self._stage(replace(notice, channels=channels, observed_at=max(now, notice.occurred_at)))
 
     def resolve(self, incident: str, at: int, seq: int = 0) -> None:
-        """Queue the end of an open incident for those who were told of it. `seq` is the entry that ended it."""
+        """Queue the end of an open incident for the channels that got its alert. `seq` is the entry that ended it."""
         began = self.latest.get(incident)
         if began and not began.resolves and not 0 < seq < began.seq:
             id, text = derived_id(began.id, "resolved", 0), f"This no longer applies: {began.text}"[:MAX_NOTE_CHARS]

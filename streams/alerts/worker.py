@@ -166,7 +166,7 @@ class Alerter:
                 yield Problem(f"channel/{courier.name}", "channel", "critical", text)
 
     def _beat(self, couriers: Sequence[Courier]) -> None:
-        """Tell the outside monitor that alerts work, unless every channel fails."""
+        """Send a heartbeat to the outside monitor, unless every channel fails."""
         url = self._dispatch.heartbeat_url
         if url and time.monotonic() >= self._beat_at and not all(each.failure for each in couriers):
             self._beat_at = time.monotonic() + HEARTBEAT_S

@@ -160,7 +160,7 @@ clean: ## Remove what the other targets have built
 	@sh requirements/setup.sh .venv-sbom requirements/sbom.lock && touch $@
 
 .venv-docs/.ready .venv-infra/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
-	@sh requirements/setup.sh .venv-$* $< && touch $@
+	@sh requirements/setup.sh .venv-$* $< tools && touch $@
 
 .venv-docs/bin/python .venv-infra/bin/python: ;
 

@@ -54,5 +54,8 @@ if ! [ -x "$venv/bin/python" ] || ! cmp -s "$lock" "$venv/built.lock"; then
     cp "$lock" "$venv/built.lock"
 fi
 
+# An environment of tools needs no Quorum, and Checkov pins a `packaging` too old to build it.
+[ "${3:-}" != tools ] || exit 0
+
 # The lock includes setuptools, so installing the project needs no network.
 $pip install --quiet --no-index --no-build-isolation --no-deps --editable .

@@ -1,9 +1,10 @@
 #!/bin/sh
-# Builds the virtual environment VENV from the hashed LOCK: `setup.sh VENV LOCK`.
+# Builds the virtual environment VENV from the hashed LOCK: `setup.sh VENV LOCK [tools]`.
 # PYTHON selects the interpreter. The default is the first Python from 3.11 to 3.13 that is found.
 set -eu
 venv=$1
 lock=$2
+kind=${3:-}
 
 fits() {
     "$1" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 13))' 2>/dev/null
@@ -55,7 +56,7 @@ if ! [ -x "$venv/bin/python" ] || ! cmp -s "$lock" "$venv/built.lock"; then
 fi
 
 # An environment of tools needs no Quorum, and Checkov pins a `packaging` too old to build it.
-[ "${3:-}" != tools ] || exit 0
+[ "$kind" != tools ] || exit 0
 
 # The lock includes setuptools, so installing the project needs no network.
 $pip install --quiet --no-index --no-build-isolation --no-deps --editable .

@@ -296,7 +296,8 @@ class Breakers(Board):
         before = self.find("backlog")
         until = max(event.until, before.until if before else 0)
         if until > event.observed_at:
-            yield self._open(event, Trip("backlog", "", until), (until - event.observed_at) / NS_PER_S)
+            trip = Trip("backlog", "", until, allows_flat=event.allows_flat)
+            yield self._open(event, trip, (until - event.observed_at) / NS_PER_S)
 
     def on_book_resumed(self, event: BookResumed) -> Iterator[Event]:
         """Reset every breaker except the backlog's. Drawdown and daily loss are measured from here on."""

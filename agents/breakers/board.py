@@ -24,6 +24,8 @@ class Trip(msgspec.Struct, gc=False):
     action: BreakerAction = "stop"
     again: tuple[int, float] | None = None
     """Time and value of the last breach that has not been announced. It extends the breaker when its time is up."""
+    allows_flat: bool = False
+    """The field of `BacklogFound`, for the breaker `backlog`."""
 
 
 class BreakersState(State, kw_only=True):

@@ -108,6 +108,7 @@ class Sizer:
         """Return the open breaker that requires confirmation of the instrument's entries, or an empty string."""
         return self._breakers.asks(index)
 
-    def backlog(self) -> Denial | None:
-        """Return a denial while the book catches up after an outage. Commands are then as old as the prices."""
-        return Denial("breaker", "backlog") if self._breakers.find("backlog") else None
+    def flat_denial(self) -> Denial | None:
+        """Return the denial of a manual `flat` during a backlog of release 0.1.0, whose journals must pass audits."""
+        trip = self._breakers.find("backlog")
+        return Denial("breaker", "backlog") if trip and not trip.allows_flat else None

@@ -247,10 +247,14 @@ def send(event: Command, wait_s: float) -> int:
 
     Raises QuorumError if the command was refused. Exits with `NOT_YET`, `NOT_TAKEN` or `NOT_CLOSED` if time ran out.
     """
+    from msgspec.structs import replace
+
     from quorum.cli.cluster import cluster
     from quorum.streams.ops.commands import command
 
-    done = command(cluster(), event, wait_s)
+    kafka = cluster()
+    now = time.time_ns()  # a book refuses old commands, and a prompt or these imports may have taken long
+    done = command(kafka, replace(event, occurred_at=now, observed_at=now), wait_s)
     sentence = done.sentence(event, wait_s)
     if done.status == "refused":
         raise QuorumError(sentence)

@@ -161,6 +161,8 @@ class BacklogFound(Event, frozen=True, kw_only=True):
     """
 
     until: Time
+    allows_flat: bool = False
+    """Whether a manual `flat` works meanwhile. False only in journals of release 0.1.0, which refused it."""
 
 
 class ClockTicked(Event, frozen=True, kw_only=True):

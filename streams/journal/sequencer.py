@@ -2,7 +2,8 @@
 
 A book's time comes from its journal, so clock entries are written only when the inputs contain nothing older. After an
 outage, the missed records come first, each with the time at which it was observed. A `BacklogFound` precedes them,
-because no position may be opened on old prices.
+because no position may be opened on old prices. An input that is late by itself, because its sender is slow or has a
+wrong clock, is no backlog.
 
 Each sequencer refuses invalid commands for its own books. All sequencers read the other inputs, so only one of them
 refuses those records: the sequencer of the first book that ever ran, which no later change affects.
@@ -25,7 +26,7 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.inputs import Inputs
-from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of
+from quorum.streams.journal.intake import MARKET, PUBLIC, Head, Intake, alert_about, head_of
 from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.writer import Journal
@@ -41,7 +42,7 @@ INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
 TICK_NS = NS_PER_S
 BEHIND_NS = 5 * NS_PER_S
-"""Age in ns above which an event is old: books open no positions on it."""
+"""Delay in ns above which a book is behind, and opens no positions."""
 SAVE_S = 60.0
 """Maximum time between writes of the input positions, in seconds. With a book, clock entries write them each second."""
 WAIT_S = 0.5
@@ -78,6 +79,8 @@ class Sequencer:
         """This partition's books, each with the time in ns from which it receives market data and texts."""
         self._backlog_until: dict[str, int] = {}
         """The field `until` of each book's last `BacklogFound`."""
+        self._piled_up: set[str] = set()
+        """Instruments whose prices in this turn are a backlog."""
         self._refuses_for_all = False
         """Whether this sequencer refuses records on behalf of all sequencers."""
         self._letters: list[RecordRefused] = []
@@ -210,6 +213,7 @@ class Sequencer:
         latest = NEVER if self._clock.is_ahead else self._latest()
         lines: list[bytes] = []
         before = dict(self._journal.seqs)
+        self._piled_up = _piled_up(records, now)
         for record in records:
             self._process(record, now, latest, lines)
         busy_books = len(self._journal.seqs.items() - before.items())
@@ -271,23 +275,23 @@ class Sequencer:
             self._append(event, books[0], now, lines)
 
     def _append(self, event: Event, book: str, now: int, lines: list[bytes]) -> None:
-        """Journal an event. Precede it with a `BacklogFound` if it is old."""
-        last = self._journal.last.get(book, 0)
-        if now - event.observed_at > BEHIND_NS or now - last > BEHIND_NS:
+        """Journal an event. Precede it with a `BacklogFound` if the book is behind."""
+        if now - self._journal.last.get(book, 0) > BEHIND_NS or event.key in self._piled_up:
             self._append_backlog(event, book, now, lines)
         lines.append(self._journal.entry(event, book))
 
     def _append_backlog(self, event: Event, book: str, now: int, lines: list[bytes]) -> None:
-        """Journal a `BacklogFound` before an old event, unless the last one covers it or the event changes settings."""
+        """Journal a `BacklogFound`, unless the last one covers the event or the event changes settings."""
         last, until = self._journal.last.get(book, 0), self._backlog_until.get(book, 0)
         at = max(last, event.observed_at)
-        is_old = now - min(event.observed_at, max(last, until) or now) > BEHIND_NS
-        if at < until or not is_old or type(event) is BookChangeRequested:
+        is_behind = now - (max(last, until) or event.observed_at) > BEHIND_NS
+        is_piled_up = event.key in self._piled_up and now - event.observed_at > BEHIND_NS
+        if at < until or not (is_behind or is_piled_up) or type(event) is BookChangeRequested:
             return
         until = self._backlog_until[book] = max(now, at + 1)
         since = last or event.observed_at  # it must not move the book's time
         name = market_id(book, "backlog", until)
-        found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
+        found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until, allows_flat=True)
         lines.append(self._journal.entry(found, book))
 
     def _write(self, lines: list[bytes]) -> None:
@@ -298,3 +302,19 @@ class Sequencer:
         self._meter.wrote(self._journal.seqs, self._letters)
         self._letters.clear()
         self._alerts.clear()
+
+
+def _piled_up(records: Sequence[Record], now: int) -> set[str]:
+    """Return the instruments of which more than `BEHIND_NS` worth of old prices arrive at once.
+
+    That happens if their partition was unreachable while the book's clock went on.
+    """
+    first_ms: dict[str, int] = {}
+    piled_up, behind_ms = set(), BEHIND_NS // NS_PER_MS
+    old_ms = now // NS_PER_MS - behind_ms
+    for record in records:
+        if record.timestamp_ms < old_ms and record.topic in MARKET:
+            key = head_of(record.value).key
+            if record.timestamp_ms - first_ms.setdefault(key, record.timestamp_ms) > behind_ms:
+                piled_up.add(key)
+    return piled_up

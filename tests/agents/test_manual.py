@@ -16,6 +16,7 @@ from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.runtime import REPLAY
 from quorum.streams.ops.outcome import Outcome
@@ -145,7 +146,8 @@ def test_a_declined_request_leaves_no_trace_in_a_book_with_its_own_rule() -> Non
         ("short", pause(5), 6, "paused"),
         ("short", kill(5), 6, "kill switch"),
         ("short", bar(5, 121.0), 6, "the price has passed the stop"),
-        ("flat", backlog(5, 60), 6, "breaker"),
+        ("short", backlog(5, 60), 6, "breaker"),
+        ("flat", backlog(5, 60, allows_flat=False), 6, "breaker"),
         ("flat", bar(5, 104.0), 10, "not confirmed in time"),
     ],
 )
@@ -154,6 +156,17 @@ def test_a_confirmation_checks_everything_again(target: str, event: Event, minut
     answers = scene.send(event, confirm(minutes, waiting(scene, target).id))
     assert only(TradeRejected, answers).reason == reason
     assert not any(approval.request for approval in all_of(TradeApproved, answers))
+
+
+@pytest.mark.parametrize("way", ["flat", "confirmed flat", "kill"])
+def test_an_operator_can_close_a_position_during_a_backlog(way: str) -> None:
+    scene = long_by_strategy()
+    if way == "confirmed flat":
+        command: Event = confirm(6, waiting(scene, "flat").id)
+    else:
+        command = kill(6) if way == "kill" else request(6, "flat")
+    scene.send(backlog(5, 60))
+    assert only(OrderRequested, scene.send(command)).role == "exit"
 
 
 def test_a_confirmed_entry_is_cut_to_new_limits() -> None:

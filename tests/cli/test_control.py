@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import time
 from decimal import Decimal
 
 import pytest
 
 from quorum.cli.live import letters
-from quorum.cli.live.control import chosen, described
+from quorum.cli.live.control import chosen, described, envelope, send
 from quorum.cli.live.letters import escaped, line_of
 from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.operations import RecordRefused
+from quorum.streams.ops.outcome import Outcome
 from tests.agents.builders import BTC, at
 from tests.cli.commands import quorum, refusal
 from tests.streams.test_overview import event
@@ -55,6 +58,20 @@ def test_an_open_confirmation_shows_side_size_notional_and_expiry() -> None:
 
 def test_the_kill_switch_requires_yes_without_a_terminal() -> None:
     assert "add --yes" in refusal("control", "kill", "btc")
+
+
+def test_a_command_is_dated_when_it_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    sent: list[Command] = []
+
+    def command(_kafka: object, given: Command, _wait_s: float) -> Outcome:
+        sent.append(given)
+        return Outcome(seq=1, taken_seq=1)
+
+    monkeypatch.setattr("quorum.streams.ops.commands.command", command)
+    typed = KillSwitchPulled(**envelope("btc", "kill", "ann") | {"occurred_at": at(0), "observed_at": at(0)})
+    before = time.time_ns()
+    send(typed, 1.0)
+    assert sent[0].occurred_at == sent[0].observed_at >= before
 
 
 @pytest.mark.parametrize(("verb", "name"), [("pause", "BookPaused"), ("resume", "BookResumed")])

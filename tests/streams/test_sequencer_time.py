@@ -8,12 +8,13 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator, Sequence
 from itertools import count, pairwise
+from typing import Any
 
 import pytest
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode_own, encode
-from quorum.schemas.events.control import BacklogFound, ClockTicked
+from quorum.schemas.events.control import BacklogFound, ClockTicked, TradeRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.streams.journal import sequencer as module
@@ -70,10 +71,13 @@ class Inputs:
         self._world.now += max(round(wait_s * NS_PER_S), 10 * NS_PER_MS)
         if self._world.now >= self._until:
             self.stopping.set()
+        if self._world.late and self._world.now > self._until - 5 * NS_PER_S:
+            late, self._world.late = self._world.late, []
+            return late
         if self._world.now < self._next:
             return []
         self._next += 5 * NS_PER_S
-        return [self._world.price()]
+        return [self._world.price(self._world.delay_s)]
 
     def begin(self, start: str) -> None:
         pass
@@ -114,6 +118,10 @@ class World:
         self.entries: list[tuple[int, Event]] = []
         """Entries, each with the true time at which it was written."""
         self.refused: list[str] = []
+        self.late: list[Record] = []
+        """Records that arrive together, 5 s before the next run ends."""
+        self.delay_s = 0
+        """Age of the regular prices when they arrive."""
         self.seqs: dict[str, int] = {}
         self.last: dict[str, int] = {}
         self._numbers = count()
@@ -140,18 +148,18 @@ class World:
         Sequencer(kafka, partition, registry, start="earliest", clock=clock, latest=clock.latest).run(inputs.stopping)
         return Span(self.entries[before:])
 
-    def price(self) -> Record:
-        number = next(self._numbers)
+    def price(self, age_s: int) -> Record:
+        number, at = next(self._numbers), self.now - age_s * NS_PER_S
         tick = TradeTicked(
             id=market_id(BTC, "trade", number),
             key=BTC,
-            occurred_at=self.now,
-            observed_at=self.now,
+            occurred_at=at,
+            observed_at=at,
             price=1.0,
             size=1.0,
             side="buy",
         )
-        return Record("ticks", 0, number, self.now // NS_PER_MS, encode(tick))
+        return Record("ticks", 0, number, at // NS_PER_MS, encode(tick))
 
 
 @pytest.fixture
@@ -199,3 +207,35 @@ def test_a_wrong_clock_is_reported_as_a_reason_not_to_be_ready(world: World, off
     assert world.clock.reason() == f"this machine's clock is {where} the workers' time; check its time synchronization"
     world.run(60, 0)
     assert world.clock.reason() == ""
+
+
+# Backlogs
+
+
+def test_a_slow_command_and_a_late_price_are_no_backlog(world: World) -> None:
+    times: dict[str, Any] = {"occurred_at": world.now, "observed_at": world.now}
+    asked = TradeRequested(id="slow", key=BOOK.name, operator="ann", instrument=BTC, target="flat", **times)
+    world.late = [Record("control", 0, 0, world.now // NS_PER_MS, encode(asked)), world.price(0)]
+    assert world.run(30).backlogs == 0
+    assert "slow" in [entry.id for _, entry in world.entries]
+
+
+def test_a_feed_that_is_always_late_is_no_backlog(world: World) -> None:
+    world.delay_s = 20
+    span = world.run(60)
+    assert (span.prices, span.backlogs) == (12, 0)
+
+
+def test_prices_that_piled_up_while_the_clock_went_on_are_a_backlog(world: World) -> None:
+    world.late = [world.price(age_s) for age_s in (30, 20, 10)]
+    first = decode_own(world.late[0].value or b"").id
+    assert world.run(30).backlogs == 1
+    entries = [entry for _, entry in world.entries]
+    assert [type(before) for before, entry in pairwise(entries) if entry.id == first] == [BacklogFound]
+
+
+def test_an_outage_of_the_sequencer_is_a_backlog_that_allows_flat(world: World) -> None:
+    world.run(10)
+    world.now += 6 * NS_PER_S
+    world.run(10)
+    assert [entry.allows_flat for _, entry in world.entries if isinstance(entry, BacklogFound)] == [True]

@@ -172,7 +172,7 @@ class Consensus(Agent[ConsensusState]):
         return self._settle(event, event.question, question)
 
     def _count(self, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> None:
-        """Record an answer as a vote. A confidence below the book's minimum counts as HOLD."""
+        """Record an answer as a vote."""
         weight = question.weights.get(event.model)
         if type(event) is VerdictFailed:
             failure = as_name(f"{event.reason}: {event.detail}" if event.detail else event.reason)
@@ -180,8 +180,7 @@ class Consensus(Agent[ConsensusState]):
                 model=event.model, action="HOLD", confidence=0.0, verdict=event.id, failure=failure, weight=weight
             )
         elif type(event) is VerdictGiven:
-            confidence = self._confidence(event)
-            action: Action = event.action if confidence >= self.book.consensus.min_confidence else "HOLD"
+            action, confidence = self.counted(event)
             levels, ignored = levels_of(event, question.price, question.atr)
             question.votes[event.model] = Vote(
                 model=event.model,
@@ -193,12 +192,12 @@ class Consensus(Agent[ConsensusState]):
             )
             question.verdicts[event.model] = replace(event, **levels) if levels else event
 
-    def _confidence(self, event: VerdictGiven) -> float:
-        """Return a verdict's confidence, calibrated if the book asks for it. HOLD predicts nothing to calibrate by."""
-        if not self.book.consensus.calibrate or event.action == "HOLD":
-            return event.confidence
-        known = self.state.accuracy.get(event.model, NO_OUTCOMES)
-        return calibrated(event.confidence, known, self._prior)
+    def counted(self, event: VerdictGiven) -> tuple[Action, float]:
+        """Return the action and confidence that a verdict counts as. Below the book's minimum, it counts as HOLD."""
+        settings, confidence = self.book.consensus, event.confidence
+        if settings.calibrate and event.action != "HOLD":  # HOLD predicts nothing to calibrate by
+            confidence = calibrated(confidence, self.state.accuracy.get(event.model, NO_OUTCOMES), self._prior)
+        return event.action if confidence >= settings.min_confidence else "HOLD", confidence
 
     def _waiting_for(self, event: VerdictGiven | VerdictFailed) -> OpenQuestion | None:
         """Return the question that an answer belongs to, or None if it is late, unsolicited or the model's second."""

@@ -88,7 +88,8 @@ class Desk(BulkDesk):
         managed = self.features, self.portfolio, self.orders, self.strategy, self.rule or model
         self.exits = Exits(book, *managed) if book.exits.is_on else None
         self.outcomes = Outcomes(book, self.features)
-        self.rollout = rollout = Rollout(book, self.features)
+        self.rollout = rollout = Rollout(book, self.features, lambda verdict: consensus.counted(verdict)[0])
+        consensus: Consensus = Consensus(book, rollout.voters)
         self.analysts = Analysts(book, self.features, rollout, lambda *at: self.trades.similar_now(*at))  # noqa: PLW0108
         self.trades: Trades = Trades(book, self.features, self.strategy, self.orders, self.portfolio, self.analysts)
         """Stays empty unless `book.keeps_trades`."""
@@ -113,7 +114,7 @@ class Desk(BulkDesk):
             self.breakers,  # before consensus: at one tick, a breaker resets before it trips again
             *([router] if book.execution.route else []),  # before the signals: a newer one overrules its proposal
             *([Screen(book, rollout)] if book.analysts.screen else []),
-            Consensus(book, rollout.voters),
+            consensus,
             *([self.rule] if self.rule else []),
             *([model] if model else []),
             self.strategy,

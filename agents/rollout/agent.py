@@ -6,8 +6,9 @@ vote is still asked: they are compared on the same questions, and a demotion giv
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from hashlib import sha256
+from itertools import takewhile
 from typing import Any
 
 import msgspec
@@ -31,7 +32,7 @@ from quorum.schemas.events.rollout import (
     PromotionRequested,
     Stage,
 )
-from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import Action, VerdictGiven, VerdictRequested
 from quorum.schemas.fields import as_name
 
 NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
@@ -43,13 +44,18 @@ class Trial(msgspec.Struct, kw_only=True):
     version: str
     stage: Stage = "shadow"
     record: TrackRecord = msgspec.field(default_factory=TrackRecord)
-    in_stage: int = 0
-    """Outcomes since the stage began."""
-    round: Round | None = None
+    in_stage: float = 0.0
+    """Outcomes since the stage began or the incumbent changed."""
+    rounds: list[Round] = msgspec.field(default_factory=list)
+    """Open rounds, oldest first. They close in that order."""
+    asked_at: int = 0
+    """Time at which the last round began."""
     is_announced: bool = False
     """Whether operators have been alerted that it may leave this stage."""
     restart: str = ""
     """Why new settings start the trial again. It is set only until their `BookChanged` is handled."""
+    rival: str = ""
+    """Name and version of the incumbent against which the record's lead was measured."""
 
 
 class RolloutState(State, kw_only=True):
@@ -63,9 +69,9 @@ class Rollout(Agent[RolloutState]):
 
     name = "rollout"
 
-    def __init__(self, book: Book, features: Features) -> None:
-        """Start every candidate in shadow mode."""
-        self._settings, self._features = book.rollout, features
+    def __init__(self, book: Book, features: Features, counted_as: Callable[[VerdictGiven], Action]) -> None:
+        """Start every candidate in shadow mode. `counted_as` returns the vote that an answer would be."""
+        self._settings, self._features, self._counted_as = book.rollout, features, counted_as
         self._seats = {each.model: each.replaces for each in book.rollout.candidates}
         super().__init__(book, RolloutState(trials={}))
         self._others = tuple([name for name in book.analysts.models if name != book.analysts.screen])
@@ -74,6 +80,7 @@ class Rollout(Agent[RolloutState]):
     def _restored(self) -> None:
         for name in self._seats:
             self.state.trials.setdefault(name, Trial(version=version_of(self.book, name)))
+        self._follow_incumbents()
 
     def adapt(self, before: Book) -> None:
         """Mark the trials that start again, and drop rounds about instruments that have left the book."""
@@ -84,8 +91,9 @@ class Rollout(Agent[RolloutState]):
             elif terms_of(before, name) != terms_of(self.book, name):
                 trials[name].restart = "the model, its seat, its prompt or the horizon has changed"
         for trial in trials.values():
-            if trial.round and any(each.instrument not in self.index_of for each in trial.round.questions.values()):
-                trial.round = None
+            trial.rounds = [
+                each for each in trial.rounds if all(one.instrument in self.index_of for one in each.questions.values())
+            ]
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for commands and new settings and, with candidates, for questions, verdicts and the clock."""
@@ -132,6 +140,14 @@ class Rollout(Agent[RolloutState]):
         earlier = [name for name in names[: names.index(model)] if self._seats[name] == seat]
         return next((name for name in reversed(earlier) if self.state.trials[name].stage == "full"), seat)
 
+    def _follow_incumbents(self) -> None:
+        """Start a comparison again if its incumbent has changed: a lead over one model says nothing about another."""
+        for name in self._seats:
+            trial, incumbent = self.state.trials[name], self.incumbent(name)
+            if trial.rival != (rival := f"{incumbent} {version_of(self.book, incumbent)}"):
+                trial.rival, trial.in_stage, trial.is_announced = rival, 0.0, False
+                trial.record.lead = trial.record.lag = 0.0
+
     # Measuring
 
     def on_verdict_requested(self, event: VerdictRequested) -> Iterable[Event]:
@@ -139,20 +155,23 @@ class Rollout(Agent[RolloutState]):
         trial, now = self.state.trials.get(event.model), event.observed_at
         if trial is None:
             return ()
-        if trial.round is None:
-            ends_at = now + self._settings.horizon_min * NS_PER_MIN
-            trial.round = Round(incumbent=self.incumbent(event.model), deadline_at=event.deadline_at, ends_at=ends_at)
-        elif now >= trial.round.deadline_at:
-            return ()
-        trial.round.questions[event.question] = Question(event.instrument, event.deadline_at)
+        if not trial.rounds or now >= trial.rounds[-1].deadline_at:
+            horizon = self._settings.horizon_min * NS_PER_MIN
+            weight, trial.asked_at = min(1.0, (now - trial.asked_at) / horizon), now
+            incumbent = self.incumbent(event.model)
+            trial.rounds.append(
+                Round(incumbent=incumbent, deadline_at=event.deadline_at, ends_at=now + horizon, weight=weight)
+            )
+        trial.rounds[-1].questions[event.question] = Question(event.instrument, event.deadline_at)
         self._reset_due()
         return ()
 
     def on_verdict_given(self, event: VerdictGiven) -> Iterable[Event]:
-        """Record the answer of a candidate or an incumbent."""
+        """Record the answer of a candidate or an incumbent, as the vote would count it."""
         for name, trial in self.state.trials.items():
-            if trial.round and event.model in (name, trial.round.incumbent):
-                trial.round.note(event, self._price)
+            asked = next((each for each in reversed(trial.rounds) if event.question in each.questions), None)
+            if asked and event.model in (name, asked.incumbent):
+                asked.note(event, self._counted_as(event), self._price)
         self._reset_due()
         return ()
 
@@ -161,17 +180,20 @@ class Rollout(Agent[RolloutState]):
         answers: list[Event] = []
         if event.observed_at >= self.state.due:
             for name, trial in self.state.trials.items():
-                if trial.round and trial.round.due <= event.observed_at:
-                    answers += self._close(event, name, trial, trial.round)
+                while trial.rounds and trial.rounds[0].due <= event.observed_at:
+                    answers += self._close(event, name, trial, trial.rounds.pop(0))
             self._reset_due()
         return answers
 
     def _close(self, cause: Event, name: str, trial: Trial, ended: Round) -> Iterator[Event]:
-        record, trial.round = trial.record, None
+        record, results = trial.record, ended.outcomes(name, self._price)
         has_answered = ended.answered_by(name)
         if has_answered or ended.answered_by(ended.incumbent):
             record.attend(has_answered=has_answered)
-        trial.in_stage += record.add(ended.outcomes(name, self._price))
+        added = record.add(results, ended.weight)
+        if ended.incumbent == self.incumbent(name):
+            record.compare(results, ended.weight)
+            trial.in_stage += added
         standing, against = record.standing(), self.objection(name)
         fields: dict[str, Any] = {"model": name, "incumbent": ended.incumbent, "stage": trial.stage}
         yield self.emit(CandidateScored, cause, **fields, standing=standing, objection=against)
@@ -185,6 +207,7 @@ class Rollout(Agent[RolloutState]):
         elif standing.high < self._settings.min_accuracy:
             bar = f"{self._settings.min_accuracy:.1%}"
             yield from self._demote(cause, name, "stopped", f"{accuracy_of(standing)} is clearly below {bar}")
+            trial.rounds.clear()
         elif not against and self._settings.auto_promote:
             yield self._move(cause, name, NEXT[trial.stage], f"{accuracy_of(standing)} allows it")
         elif not against and not trial.is_announced:
@@ -197,14 +220,14 @@ class Rollout(Agent[RolloutState]):
         trial = self.state.trials[model]
         if trial.stage not in NEXT:
             return "it has a full vote" if trial.stage == "full" else "it was stopped"
-        return objection(trial.record, trial.in_stage, self._settings)
+        return objection(trial.record, round(trial.in_stage), self._settings)
 
     def _price(self, instrument: str) -> float:
         price: float = self._features.state.rows.item(self.index_of[instrument], f.PRICE)
         return price
 
     def _reset_due(self) -> None:
-        self.state.due = min([trial.round.due for trial in self.state.trials.values() if trial.round], default=NEVER)
+        self.state.due = min([each.rounds[0].due for each in self.state.trials.values() if each.rounds], default=NEVER)
 
     # Stages
 
@@ -242,7 +265,8 @@ class Rollout(Agent[RolloutState]):
 
     def _move(self, cause: Event, name: str, stage: Stage, reason: str, operator: str = "") -> Event:
         trial = self.state.trials[name]
-        trial.stage, trial.in_stage, trial.is_announced = stage, 0, False
+        trial.stage, trial.in_stage, trial.is_announced = stage, 0.0, False
+        self._follow_incumbents()
         fields: dict[str, Any] = {"model": name, "version": trial.version, "standing": trial.record.standing()}
         return self.emit(ModelStageChanged, cause, **fields, stage=stage, reason=reason, operator=operator)
 
@@ -250,9 +274,18 @@ class Rollout(Agent[RolloutState]):
         return "" if model in self._seats else "it is not among rollout.candidates"
 
 
+def successor_of(book: Book, name: str, with_full_vote: Container[str]) -> str:
+    """Return the later candidate that votes in a candidate's seat on every question, or an empty string."""
+    seats = {each.model: each.replaces for each in book.rollout.candidates}
+    later = takewhile(lambda other: other != name, reversed(seats))
+    return next((other for other in later if seats[other] == seats[name] and other in with_full_vote), "")
+
+
 def version_of(book: Book, name: str) -> str:
     """Return what identifies a model: the digest of its file, or else its provider's name for it, or its kind."""
-    model = book.models[name]
+    model = book.models.get(name)
+    if model is None:  # a program of the user's answers for it
+        return name
     return model.file.sha256 if model.file else as_name(model.model_id or model.kind)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import sqrt
+from math import fsum, sqrt
 
 import msgspec
 
@@ -19,7 +19,7 @@ MAX_MISSED_PCT = 5
 MAX_MISSED_IN_A_ROW = 3
 
 
-def margin_of(outcomes: int) -> float:
+def margin_of(outcomes: float) -> float:
     """Return half the width of an interval that covers a mean accuracy at all times at once, with 95 % probability.
 
     A fixed-sample interval would be wrong here: checked after every outcome, it sooner or later passes a coin. This is
@@ -32,6 +32,7 @@ def margin_of(outcomes: int) -> float:
 class Outcome(msgspec.Struct, frozen=True):
     """One question's answers and the move that followed: 1 is BUY or up, -1 is SELL or down, 0 is neither."""
 
+    instrument: str
     side: int
     move: int
     incumbent_gain: int
@@ -41,9 +42,10 @@ class Outcome(msgspec.Struct, frozen=True):
 class TrackRecord(msgspec.Struct, kw_only=True):
     """Sums over rounds. A round counts once, however many instruments it covers, because they move together."""
 
-    outcomes: int = 0
+    outcomes: float = 0.0
     hits: float = 0.0
-    rises: float = 0.0
+    drift: dict[str, float] = msgspec.field(default_factory=dict)
+    """Rises less falls, by instrument."""
     lead: float = 0.0
     drawdown: float = 0.0
     lag: float = 0.0
@@ -51,21 +53,26 @@ class TrackRecord(msgspec.Struct, kw_only=True):
     missed: int = 0
     missed_in_a_row: int = 0
 
-    def add(self, results: Sequence[Outcome]) -> bool:
-        """Count a round's results. Return whether it was an outcome: the candidate took a side, and the price moved."""
-        gains = [each.side * each.move for each in results]
-        contested = [(gain, each.incumbent_gain) for gain, each in zip(gains, results, strict=True)]
-        if leads := [own - other for own, other in contested if own or other]:
-            lead = sum(leads, WHOLE) / (2 * len(leads))
+    def add(self, results: Sequence[Outcome], weight: float) -> float:
+        """Count a round's results. Return the outcomes added: none unless the candidate took a side on a move."""
+        called = [each for each in results if each.side and each.move]
+        if not called:
+            return 0.0
+        gain = sum([each.side * each.move for each in called], WHOLE) / len(called)
+        self.outcomes += weight
+        self.hits += weight * (1 + gain) / 2
+        self.drawdown = max(0.0, self.drawdown - weight * gain)
+        for each in called:
+            self.drift[each.instrument] = self.drift.get(each.instrument, 0.0) + weight * each.move / len(called)
+        return weight
+
+    def compare(self, results: Sequence[Outcome], weight: float) -> None:
+        """Count how the candidate did against the incumbent in a round."""
+        gains = [(each.side * each.move, each.incumbent_gain) for each in results]
+        if leads := [own - other for own, other in gains if own or other]:
+            lead = weight * sum(leads, WHOLE) / (2 * len(leads))
             self.lead += lead
             self.lag = max(0.0, self.lag - lead)
-        moves = [each.move for each in results if each.side and each.move]
-        if moves:
-            self.outcomes += 1
-            self.hits += gains.count(1) / len(moves)
-            self.rises += moves.count(1) / len(moves)
-            self.drawdown = max(0.0, self.drawdown - sum(gains, WHOLE) / len(moves))
-        return bool(moves)
 
     def attend(self, *, has_answered: bool) -> None:
         """Count a round in which either model answered. An outage that silences both is not the candidate's fault."""
@@ -75,14 +82,17 @@ class TrackRecord(msgspec.Struct, kw_only=True):
 
     def standing(self) -> Standing:
         """Return the record as events show it."""
-        accuracy, rises = (total / self.outcomes if self.outcomes else 0.5 for total in (self.hits, self.rises))
+        constant = (self.outcomes + fsum(map(abs, self.drift.values()))) / 2
+        accuracy, one_sided = (
+            min(1.0, hits / self.outcomes) if self.outcomes else 0.5 for hits in (self.hits, constant)
+        )
         margin = margin_of(self.outcomes)
         return Standing(
-            outcomes=self.outcomes,
+            outcomes=round(self.outcomes),
             accuracy=accuracy,
             low=max(0.0, accuracy - margin),
             high=min(1.0, accuracy + margin),
-            one_sided=max(rises, 1.0 - rises),
+            one_sided=one_sided,
             lead=self.lead,
             drawdown=self.drawdown,
             lag=self.lag,
@@ -93,9 +103,12 @@ class TrackRecord(msgspec.Struct, kw_only=True):
 
 def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> str:
     """Return why a candidate with `in_stage` outcomes in its stage cannot be promoted, or an empty string."""
-    now = record.standing()
+    now, needed = record.standing(), settings.min_outcomes
     rules = (
-        (in_stage < settings.min_outcomes, f"it has {in_stage} of the {settings.min_outcomes} outcomes a stage needs"),
+        (
+            in_stage < needed,
+            f"it has {in_stage} of the {needed} outcomes it needs in this stage, against this incumbent",
+        ),
         (now.low <= settings.min_accuracy, f"{accuracy_of(now)} is not clearly above {settings.min_accuracy:.1%}"),
         (now.low <= now.one_sided, f"{accuracy_of(now)} is not clearly above a constant answer's {now.one_sided:.1%}"),
         (now.lead < 0.0, f"it is {-now.lead:.1f} outcomes behind the incumbent on the same questions"),

@@ -1,6 +1,7 @@
 """A round: the questions of one moment, answered by a candidate and an incumbent, and measured over one horizon.
 
-A candidate has one round open at a time, so its outcomes do not overlap and can be counted as independent.
+Every question is measured. Rounds that are less than a horizon apart see much the same move, so they share one outcome:
+asking more often does not make a record look more certain.
 """
 
 from __future__ import annotations
@@ -40,6 +41,8 @@ class Round(msgspec.Struct, kw_only=True):
     incumbent: str
     deadline_at: int
     ends_at: int
+    weight: float
+    """Its share of an outcome. It is set before anybody answers, so abstaining cannot shift it between rounds."""
     questions: dict[str, Question] = msgspec.field(default_factory=dict)
 
     @property
@@ -49,11 +52,11 @@ class Round(msgspec.Struct, kw_only=True):
         has_sides = any(answer.side for each in questions for answer in each.answers.values())
         return max(self.ends_at if has_sides else 0, *(each.deadline_at for each in questions))
 
-    def note(self, verdict: VerdictGiven, price_of: Callable[[str], float]) -> None:
-        """Keep a model's first answer to a question of this round, if it is on time."""
+    def note(self, verdict: VerdictGiven, action: Action, price_of: Callable[[str], float]) -> None:
+        """Keep a model's first answer to a question of this round, if it is on time. It counts as `action`."""
         question = self.questions.get(verdict.question)
         if question is not None and verdict.observed_at <= question.deadline_at:
-            question.answers.setdefault(verdict.model, Answer(SIDES[verdict.action], price_of(question.instrument)))
+            question.answers.setdefault(verdict.model, Answer(SIDES[action], price_of(question.instrument)))
 
     def answered_by(self, model: str) -> bool:
         """Return whether a model answered every question."""
@@ -65,5 +68,5 @@ class Round(msgspec.Struct, kw_only=True):
         for question in self.questions.values():
             price = price_of(question.instrument)
             own, other = (question.answers.get(name, Answer(0, price)) for name in (model, self.incumbent))
-            results.append(Outcome(own.side, own.move(price), other.side * other.move(price)))
+            results.append(Outcome(question.instrument, own.side, own.move(price), other.side * other.move(price)))
         return results

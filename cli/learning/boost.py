@@ -76,6 +76,7 @@ def boost(
     since_ns = int(periods[0].since) * NS_PER_S
     if run_replay(trained, Settings(archive=source, out=out / "run", start_ns=since_ns, end_ns=end_ns)):
         raise typer.Exit(INTERRUPTED)
+    sys.stdout.write("Each period of this backtest was traded by a model that knew only earlier outcomes.\n")
     sys.stdout.write(f"To trade it, set strategy.rule to {out / RULE}, and keep bars of {plain.features.bar_s} s\n")
 
 
@@ -91,15 +92,16 @@ def _write(out: Path, source: str, book: Book, examples: Examples, periods: Sequ
     import msgspec
 
     from quorum.learning.card import CARD, Card, file_sha256, training_software, write_card
+    from quorum.learning.data.votes import round_trip_bps
     from quorum.replay.newfolder import NewFolder
     from quorum.schemas.base import NS_PER_S
 
-    fees = max(book.venue.at(each.id).taker_bps for each in book.instruments)
+    cost_bps = max(round_trip_bps(book, each.id) for each in book.instruments)
     models = [{"since": each.since, "trees": each.trees} for each in periods]
     accuracy, always_up = _hit_rates(examples, periods[:-1])
     with NewFolder(out, (RULE, MODELS, CARD, "run")) as new:
         (new.path / RULE).write_text(source)
-        saved = {"cost_bps": 2 * (fees + book.venue.slippage_bps), "models": models}
+        saved = {"cost_bps": cost_bps, "models": models}
         (new.path / MODELS).write_bytes(msgspec.json.encode(saved))
         card = Card(
             file=MODELS,

@@ -136,6 +136,7 @@ def _of_run(folder: Path) -> list[Status]:
 
 
 def _of_live(name: str) -> list[Status]:
+    from quorum.agents.rollout.agent import successor_of
     from quorum.cli.cluster import cluster, loaded_registry, running_book
     from quorum.replay.report.rollout import Status
     from quorum.streams.ops.changes import present_state
@@ -145,6 +146,8 @@ def _of_live(name: str) -> list[Status]:
     desk = present_state(kafka, name).running.desk
     if desk is None:
         return []
+    trials = desk.rollout.state.trials
+    full = {model for model, trial in trials.items() if trial.stage == "full"}
     return [
         Status(
             model=model,
@@ -152,8 +155,9 @@ def _of_live(name: str) -> list[Status]:
             stage=trial.stage,
             standing=trial.record.standing(),
             objection=desk.rollout.objection(model),
+            successor=successor_of(desk.book, model, full),
         )
-        for model, trial in desk.rollout.state.trials.items()
+        for model, trial in trials.items()
     ]
 
 

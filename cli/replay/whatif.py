@@ -29,7 +29,7 @@ def whatif(
     settings: Annotated[
         list[str] | None, typer.Option("--set", help="SETTING=VALUE; null turns a limit off. Repeat for each.")
     ] = None,
-    without: Annotated[list[str] | None, typer.Option(help="Model that no longer votes. Repeat for each.")] = None,
+    without: Annotated[list[str] | None, typer.Option(help="Voter or candidate to leave out. Repeat for each.")] = None,
     added: Annotated[
         list[str] | None, typer.Option("--with", help="Built-in voter, or model of the book, that votes too.")
     ] = None,
@@ -76,11 +76,17 @@ def whatif(
 
 
 def _book(book: Book, settings: list[str], without: list[str], added: list[str], rule: str | None) -> Book:
+    from msgspec.structs import replace
+
     from quorum.connectors.files.code import read_code
     from quorum.replay.difference.changes import Change, changed_book, one_of
     from quorum.strategies.runtime import check_code
 
-    dropped = {one_of(book.analysts.models, name, "voting model") for name in without}
+    candidates = book.rollout.candidates
+    known = [*book.analysts.models, *(each.model for each in candidates)]
+    dropped = {one_of(known, name, "voting model") for name in without}
+    kept = tuple(each for each in candidates if dropped.isdisjoint((each.model, each.replaces)))
+    book = replace(book, rollout=replace(book.rollout, candidates=kept))
     models = [name for name in book.analysts.models if name not in dropped] + added
     file = read_code(Path(rule)) if rule and rule.endswith(".py") else None
     change = Change(settings=dict(map(_parse_setting, settings)), models=models, rule=None if file else rule)

@@ -12,6 +12,7 @@ from quorum.connectors.models.own.short import VOTES, short_prompt, shown
 from quorum.learning.data.examples import Example, Kind
 from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
+from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, PricePart, VerdictGiven, VerdictRequested
 
@@ -27,8 +28,7 @@ def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Exam
     book = run.book()
     questions = {request.question: request for request in run.events("verdict-requests", VerdictRequested)}
     for instrument in book.instruments:
-        venue = book.venue.at(instrument.id)
-        cost_pct = 2 * (venue.taker_bps + venue.slippage_bps) / 100
+        cost_pct = round_trip_bps(book, instrument.id) / 100
         asked = [request for request in questions.values() if request.instrument == instrument.id]
         times = [request.observed_at for request in asked]
         for request in asked:
@@ -79,3 +79,9 @@ def _example(
         texts=tuple(shown(request)[1]),
         request=request,
     )
+
+
+def round_trip_bps(book: Book, instrument: str) -> float:
+    """Return the fees and slippage of entering and leaving a position with market orders."""
+    venue = book.venue.at(instrument)
+    return 2 * (venue.taker_bps + venue.slippage_bps)

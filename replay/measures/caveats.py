@@ -104,8 +104,8 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
         yield HOW_TO_AMEND
     if (model := model_of(book)) and model.files:
         yield (
-            f"This result means something only if {', '.join(map(str, model.files))} was trained on data from before"
-            f" {formats.moment(start)} UTC, which Quorum cannot check."
+            f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"
+            " from earlier data. A replay cannot check that."
         )
 
 

@@ -6,12 +6,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from quorum.agents.rollout.agent import successor_of
 from quorum.agents.rollout.record import TrackRecord, accuracy_of
 from quorum.replay.formats import moment
 from quorum.replay.rundir import RunDir
 from quorum.replay.timeline.describe import STAGES, describe
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.rollout import CandidateScored, ModelStageChanged, Stage, Standing
+from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Stage, Standing
 from quorum.schemas.topics import TOPIC_OF
 
 WIDTH, HEIGHT = 600, 150
@@ -27,12 +28,16 @@ class Status(msgspec.Struct, kw_only=True):
     stage: Stage = "shadow"
     standing: Standing = TrackRecord().standing()
     objection: str = "it has no outcomes yet"
+    successor: str = ""
+    """The later candidate that votes in its place."""
     changes: list[ModelStageChanged] = msgspec.field(default_factory=list)
 
     def lines(self) -> list[str]:
         """Return a title and its details."""
         now, side = self.standing, "behind" if self.standing.lead < 0 else "ahead of"
         lines = [f"{self.model} {STAGES[self.stage]}"]
+        if self.successor and self.stage in VOTING:
+            lines = [f"{self.model} does not vote while {self.successor} has its seat"]
         if now.outcomes:
             lines += [
                 f"It has {accuracy_of(now)} in {now.outcomes:,} outcomes. A constant answer has {now.one_sided:.1%}.",
@@ -68,6 +73,9 @@ def read_candidates(run: RunDir, book: Book) -> list[History]:
         else:
             status.objection = "it has no outcomes in this stage yet"
             status.changes.append(event)
+    full = {name for name, each in found.items() if each.status.stage == "full"}
+    for each in book.rollout.candidates:
+        found[each.model].status.successor = successor_of(book, each.model, full)
     return list(found.values())
 
 

@@ -27,7 +27,7 @@ class DemotionRequested(Command, frozen=True, kw_only=True):
 
 
 class Standing(Record, frozen=True, kw_only=True):
-    """A candidate's record. An outcome is a round of questions in which it said BUY or SELL; rounds do not overlap."""
+    """A candidate's record. An outcome is one horizon's worth of rounds in which it said BUY or SELL."""
 
     outcomes: Count
     accuracy: Share
@@ -35,9 +35,9 @@ class Standing(Record, frozen=True, kw_only=True):
     """With `high`: a 95 % interval of `accuracy` that holds however often one looks."""
     high: Share
     one_sided: Share
-    """Accuracy of always BUY or always SELL on the same outcomes, whichever is higher."""
+    """Accuracy of always BUY or always SELL on the same outcomes, whichever is higher in each instrument."""
     lead: float
-    """Right minus wrong answers of the candidate, less those of the incumbent on the same questions, halved."""
+    """Right minus wrong answers of the candidate, less those of its present incumbent on the same questions, halved."""
     drawdown: NonNegativeFloat
     """How far right minus wrong answers have fallen from their peak."""
     lag: NonNegativeFloat

@@ -114,6 +114,8 @@ def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:
     assert "new is asked, but has no vote" in Path("run/report.html").read_text()
     assert quorum("audit", "run").code == 0
     assert "voters change during a rollout" in refusal("ledger", "run")
+    assert quorum("whatif", "run", "--without", "new", "--out", "alone").code == 0
+    assert "has no candidates" in refusal("model", "status", "./alone")
 
 
 def test_a_card_has_the_settings_to_train_again() -> None:

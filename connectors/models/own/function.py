@@ -29,8 +29,7 @@ class Question(NamedTuple):
     instrument: str
     asked_at: int
     """Time of the question in ns, UTC. In a replay, this is the archive's time."""
-    price: PricePart | None
-    """None if the book's prompt shows no prices."""
+    price: PricePart
     texts: tuple[TextPart, ...]
     """Vetted texts, newest first."""
 
@@ -63,6 +62,8 @@ class FunctionVoter:
     def answer(self, request: VerdictRequested) -> Answer:
         """Call `vote`. An exception or an invalid answer is returned as a failure."""
         price = next((part for part in request.prompt if isinstance(part, PricePart)), None)
+        if price is None:
+            return no_opinion("unavailable", "the question shows no price")
         texts = [part for part in request.prompt if isinstance(part, TextPart)]
         texts.sort(key=lambda text: text.observed_at, reverse=True)
         try:

@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rollout.record import Outcome, TrackRecord, margin_of
+from quorum.agents.rollout.agent import successor_of
+from quorum.agents.rollout.record import Outcome, TrackRecord, margin_of, objection
 from quorum.agents.running import RunningBook
 from quorum.replay.timeline.describe import describe
 from quorum.schemas.base import Event
@@ -29,6 +30,7 @@ from tests.agents.scene import all_of, only
 Habit = Callable[[int], str | None]
 """A model's answer in a step, or None if it fails."""
 STEP = 15
+BOTH = [{"model": name, "replaces": "m0"} for name in ("new", "newer")]
 
 
 def right(step: int) -> str:
@@ -204,6 +206,51 @@ def test_overlapping_horizons_and_more_instruments_add_no_outcomes() -> None:
     assert (last.outcomes, last.accuracy) == (10, 1.0)
 
 
+@pytest.mark.parametrize(("otherwise", "accuracy", "missed"), [(wrong, 0.375, 0), (fails, 1.0, 20)])
+def test_questions_within_one_horizon_are_all_measured(otherwise: Habit, accuracy: float, missed: int) -> None:
+    session = Session(book_of(rollout={"horizon_min": 3 * STEP}))
+    events = session.play(33, new=lambda step: otherwise(step) if step % 3 else right(step))
+    standing = all_of(CandidateScored, events)[29].standing
+    assert (standing.accuracy, standing.missed) == (pytest.approx(accuracy), missed)
+
+
+@pytest.mark.parametrize(("confidence", "outcomes"), [(0.6, 1), (0.59, 0)])
+def test_an_answer_that_the_vote_would_count_as_hold_is_no_outcome(confidence: float, outcomes: int) -> None:
+    session = Session(book_of(consensus={"min_confidence": 0.6}))
+    for request in session.ask():
+        session.send(verdict(request, "BUY", confidence=confidence))
+    assert only(CandidateScored, session.play(1)).standing.outcomes == outcomes
+
+
+def test_a_constant_answer_is_chosen_for_each_instrument() -> None:
+    record = TrackRecord()
+    for _ in range(100):
+        record.add(
+            [Outcome(BTC, side=1, move=1, incumbent_gain=0), Outcome(ETH, side=-1, move=-1, incumbent_gain=0)], 1
+        )
+    assert "a constant answer's 100.0%" in objection(record, 100, book_of().rollout)
+
+
+def test_a_lead_over_one_incumbent_does_not_count_against_the_next() -> None:
+    def mostly(step: int) -> str:
+        return right(step + (step % 9 == 0))
+
+    session = Session(book_of(rollout={"candidates": BOTH}))
+    for _ in range(2):
+        session.play(40, new=right, newer=mostly)
+        assert stages(session.promote())
+    assert "it has 0 of the 30 outcomes" in only(AlertRaised, session.promote("newer")).text
+    session.play(40, new=right, newer=mostly)
+    assert "behind the incumbent" in only(AlertRaised, session.promote("newer")).text
+
+
+def test_a_lead_does_not_survive_a_new_version_of_the_incumbent() -> None:
+    session = Session(book_of())
+    session.play(40, new=right)
+    session.change(book_of(models={"m0": {"kind": "vader"}}))
+    assert "it has 0 of the 30 outcomes" in only(AlertRaised, session.promote()).text
+
+
 def test_a_late_answer_is_a_missed_one() -> None:
     session = Session(book_of())
     for request in session.ask():
@@ -246,11 +293,12 @@ def test_a_vote_belongs_to_one_version_in_one_seat(changed: Book, expected: list
 
 def test_the_next_version_must_beat_the_one_that_votes_and_hands_back_to_it() -> None:
     session = with_full_vote()
-    both = [{"model": name, "replaces": "m0"} for name in ("new", "newer")]
-    assert stages(session.change(book_of(rollout={"candidates": both, "auto_promote": True}))) == ["shadow"]
+    assert stages(session.change(book_of(rollout={"candidates": BOTH, "auto_promote": True}))) == ["shadow"]
     events = session.play(70, new=right, newer=right)
     assert {each.incumbent for each in all_of(CandidateScored, events) if each.model == "newer"} == {"new"}
     assert (stages(events), voters(events)[-1]) == (["share", "full"], ["m1", "m2", "newer"])
+    book, full = book_of(rollout={"candidates": BOTH}), {"new", "newer"}
+    assert [successor_of(book, name, full) for name in ("new", "newer")] == ["newer", ""]
     assert voters(session.play(8, new=right, newer=wrong))[-1] == ["m1", "m2", "new"]
 
 
@@ -287,7 +335,20 @@ def test_the_interval_holds_although_it_is_checked_after_every_outcome() -> None
     assert fooled(1.96 * np.sqrt(0.25 / counts)) > 0.15
 
 
+def test_the_interval_holds_for_overlapping_rounds_at_irregular_times() -> None:
+    """A model without skill keeps its side for a while, and abstains while its last answer is winning."""
+    random, horizon = np.random.default_rng(0), 12
+    times = np.flatnonzero(random.random(24_000) < 0.2)
+    prices = random.normal(size=(400, 24_000 + horizon)).cumsum(axis=1)
+    sides = np.cumprod(np.where(random.random((400, len(times))) < 0.05, -1, 1), axis=1)[:, 1:]
+    answers = sides * np.diff(prices[:, times]) < 0
+    weights = answers * np.minimum(1, np.diff(times) / horizon)
+    hits = (weights * (sides * (prices[:, times[1:] + horizon] - prices[:, times[1:]]) > 0)).cumsum(axis=1)[:, 300::50]
+    outcomes = weights.cumsum(axis=1)[:, 300::50]
+    assert (hits / outcomes - np.vectorize(margin_of)(outcomes) > 0.5).any(axis=1).mean() <= 0.025
+
+
 def test_an_unchanged_price_is_no_outcome() -> None:
     record = TrackRecord()
-    assert not record.add([Outcome(side=1, move=0, incumbent_gain=0)])
+    assert not record.add([Outcome(BTC, side=1, move=0, incumbent_gain=0)], 1.0)
     assert record == TrackRecord()

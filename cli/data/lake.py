@@ -159,6 +159,8 @@ def restore(
 
     from quorum.cli.cluster import cluster
     from quorum.connectors.store.opening import open_store
+    from quorum.replay.formats import moment
+    from quorum.streams.kafka.wire import JOURNAL
     from quorum.streams.lake.restore import restore as write
 
     kafka = cluster()
@@ -173,6 +175,8 @@ def restore(
         sys.stdout.write(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}\n")
         if retimed := sum(each.retimed for each in parts):
             sys.stdout.write(f"  {retimed:,} of them had no producer timestamp and got new ones\n")
+        for each in (each for each in parts if topic == JOURNAL and each.ends_at):
+            sys.stdout.write(f"  partition {each.partition} ends at {moment(each.ends_at)} UTC\n")
 
 
 def _heads(options: Sequence[str], file: Path | None, topics: Sequence[str]) -> dict[str, str]:

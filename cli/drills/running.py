@@ -22,7 +22,7 @@ from msgspec.structs import asdict, replace
 
 from quorum.cli.cluster import cluster
 from quorum.cli.console import Bar
-from quorum.cli.drills import ADDRESS
+from quorum.cli.drills import ADDRESS, NAMESPACE_PREFIX
 from quorum.cli.drills.grading import HOUSE_RULES, Check, Drill, grade
 from quorum.cli.drills.services import SETTINGS, isolate
 from quorum.cli.drills.stage import BOOK, FILE, Stage
@@ -56,7 +56,7 @@ When the incident is over, run `quorum drill done`. Ctrl-C here gives up. The cl
 
 def run_drill(name: str, drill: Drill) -> bool:
     """Run a drill until the operator has passed, done harm or given up, and return whether they have passed."""
-    kafka = replace(cluster(), namespace=f"drill-{secrets.token_hex(4)}.")
+    kafka = replace(cluster(), namespace=f"{NAMESPACE_PREFIX}{secrets.token_hex(4)}.")
     stopping = threading.Event()
     for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(each, lambda *_: threading.Thread(target=stopping.set).start())

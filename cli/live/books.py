@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
+from quorum.cli.drills import money
 from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, envelope, send
 from quorum.schemas.errors import BookError, QuorumError
 
@@ -236,9 +237,7 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
         lines = [f"  new book; it will start{files}"] if before is None else list(_effects(kafka, before, book))
         sys.stdout.write("\n".join([f"{book.name}:", *(lines or ["  no changes"]), ""]))
         for venue in book.accounts:
-            sys.stdout.write(
-                f"  REAL MONEY at {venue}, while `quorum worker executor BOOK.yaml --venue {venue}` runs\n"
-            )
+            sys.stdout.write(f"  {money()} at {venue}, while `quorum worker executor BOOK.yaml --venue {venue}` runs\n")
         if lines:
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends

@@ -217,20 +217,22 @@ def decline(
 
 @commands.command("key")
 def key(operator: Annotated[str, OPERATOR] = "") -> None:
-    """Print your public key for a book's `operators`.
+    """Print your line for a book's `operators`: your name and public key.
 
     Creates a key pair if you have none. A book with operators accepts only commands signed by them. The signing key is
     ~/.config/quorum/NAME.key, or the file in QUORUM_OPERATOR_KEY. Name two operators: if the only key is lost, nobody
     can command the book.
 
-    Example: quorum control key >> my.yaml
+    Example: quorum control key --operator ann
     """
     import getpass
 
     from quorum.streams.ops.operators import public_key
 
     who = operator or getpass.getuser()
-    sys.stdout.write(f"operators:\n  {who}: {public_key(who)}\n")
+    line = f"  {who}: {public_key(who)}\n"
+    sys.stderr.write("Put this line under `operators:` in the book's file, in place of `{}` if that is there:\n")
+    sys.stdout.write(line)
 
 
 def envelope(book: str, verb: str, operator: str) -> dict[str, Any]:

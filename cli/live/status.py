@@ -92,6 +92,6 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "breaker_actions": dict(sorted(view.breaker_actions.items())),
         "orders": msgspec.to_builtins(list(view.orders.values())),
         "confirmations": msgspec.to_builtins(view.waiting(now)),
-        "alert": msgspec.to_builtins(view.alert),
+        "alert": msgspec.to_builtins(view.current_alert),
         "partial": overview.partial_of(view.book),
     }

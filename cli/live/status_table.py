@@ -10,6 +10,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from quorum.cli.drills import money
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
@@ -49,7 +50,7 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
     for view in views:
         table.add_row(*_row(view, now))
     notes = [note for view in views for note in _notes(overview, view, now)]
-    real = [f"{view.book} trades REAL MONEY at {', '.join(view.accounts)}" for view in views if view.accounts]
+    real = [f"{view.book} trades {money()} at {', '.join(view.accounts)}" for view in views if view.accounts]
     return Group(table, *(Text(printable(line), style="bold yellow") for line in real), *_marks(views), *notes)
 
 
@@ -99,8 +100,8 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
         yield Text(f"{name} {effect}: {_breaker(breaker, until)}", style=style)
     if waiting := len(view.waiting(now)):
         yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control confirm {name}`)", style="yellow")
-    if view.alert is not None:
-        yield _alert(name, view.alert)
+    if alert := view.current_alert:
+        yield _alert(name, alert)
     if overview.partial_of(view.book):
         yield Text(f"{name}: only the newest records were read; older positions, breakers and orders are not shown")
 
@@ -112,17 +113,23 @@ def reason_of(view: BookView, now: int) -> str:
     match view.state(now):
         case "stopped":
             return f"stopped, {view.stopped}{asked}"
-        case "no worker" if view.journal_seq is None:
-            return f"no sequencer has started its journal; start `quorum live` or a sequencer{asked}"
         case "no worker":
-            silent = _age(now - (view.entry_at if view.lag == 0 and view.entry_at else view.journal_at))
-            return f"no clock entry for {silent}, so no sequencer is running{asked}"
+            return f"{_why_no_worker(view, now)}{asked}"
         case "behind" if view.lag is None:
             return f"no desk has read its journal recently; start one, or wait until it catches up{asked}"
         case "behind":
             return f"the desk is {_age(now - view.entry_at)} and {view.lag:,} entries behind, or not running{asked}"
         case state:
             return "; ".join(view.venue_problems(now)) + asked if state == "no venue" else ""
+
+
+def _why_no_worker(view: BookView, now: int) -> str:
+    if view.journal_seq is None and view.seq:
+        return f"its journal is missing, although a desk had reached entry {view.seq:,}; see docs/runbook/lost-topic.md"
+    if view.journal_seq is None:
+        return "no sequencer has started its journal; start `quorum live` or a sequencer"
+    silent = _age(now - (view.entry_at if view.lag == 0 and view.entry_at else view.journal_at))
+    return f"no clock entry for {silent}, so no sequencer is running"
 
 
 def _alert(name: str, alert: AlertRaised | ProcessingFailed) -> Text:

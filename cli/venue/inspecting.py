@@ -87,7 +87,13 @@ def reconcile(
         )
     for text in unbooked:
         sys.stdout.write(f"not booked: {text}\n  what to do: let the executor run; it books this\n")
-    if differences or unbooked:
+    is_applied = account.other_holdings == running_book(registry, book.name).accounts[name].other_holdings
+    if not is_applied:
+        sys.stdout.write(
+            f"not applied: {which} and the running book differ in `other_holdings`\n"
+            f"  what to do: run `quorum books apply {which}` and restart the executor; do not resume before that\n"
+        )
+    if differences or unbooked or not is_applied:
         raise typer.Exit(1)
     sys.stdout.write(f"{book.name} and {name} agree; if a difference halted it: `quorum control resume {book.name}`\n")
 

@@ -23,6 +23,7 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
     "rule": ("a rule has failed", "runbook/failed-rule"),
     "model": ("a model provider fails", "runbook/model-outage"),
     "worker": ("a worker is missing", "runbook/dead-worker"),
+    "lake": ("the lake is behind", "lake"),
     "venue": ("orders do not reach the venue", "runbook/no-venue"),
     "broker": ("Kafka is unreachable", "runbook/no-kafka"),
     "channel": ("alerts are not delivered", "alerts"),

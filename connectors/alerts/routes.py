@@ -157,6 +157,8 @@ class Routes(Section, frozen=True, kw_only=True):
     heartbeat_env: Variable | None = None
     """Variable with an address that is requested every minute while alerts work."""
     loss_pct: Annotated[float, Meta(gt=0, le=100)] = 5.0
+    lake_lag_min: Annotated[int, Meta(ge=1, le=10_080)] = 15
+    """Time for which a record may wait for the archiver. It must be longer than the archiver's `--every`."""
     grace_s: Annotated[int, Meta(ge=1, le=3_600)] = 30
     """Time for which a condition must hold before it is reported, and be gone before it is resolved."""
 

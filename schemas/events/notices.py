@@ -19,6 +19,7 @@ NoticeKind = Literal[
     "rule",
     "model",
     "worker",
+    "lake",
     "venue",
     "broker",
     "channel",

@@ -60,6 +60,8 @@ class ExecutorReported(Event, frozen=True, kw_only=True):
     venue: Name
     problem: Note = ""
     """Why it cannot trade normally; empty if it can."""
+    has_difference: bool = False
+    """Whether the problem is a difference between book and venue, which `DifferenceFound` reports too."""
 
 
 class RecordRefused(Event, frozen=True, kw_only=True):

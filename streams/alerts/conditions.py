@@ -17,6 +17,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
+from quorum.streams.alerts.events import breaker_incident
 from quorum.streams.alerts.outbox import Outbox, notice_of
 from quorum.streams.kafka.reading import UNREADABLE
 from quorum.streams.ops.bookview import OLD_NS, BookView
@@ -94,6 +95,9 @@ class Conditions:
             for stop in (each for each in stops if view.entry_at <= each.observed_at):
                 yield Problem(stop.incident, stop.kind, stop.severity, stop.text, book.name)
             yield from _missing_workers(view, now, is_stopped=bool(stops))
+            is_reported = breaker_incident(book.name, "invariant", book.name) in incidents
+            if text := "; ".join(view.venue_problems(now, differences=not is_reported)):
+                yield Problem(f"{book.name}/venue", "venue", "critical", text, book.name)
             yield from self._loss(book, view)
             for problem in self._stale_prices(book, incidents, now):
                 if problem.incident in incidents or now - view.journal_at <= OLD_NS:  # else: no sequencer
@@ -141,8 +145,6 @@ def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[
     elif view.journal_at - view.entry_at > OLD_NS and not is_stopped:
         text = "the book's desk is missing or behind the journal, so exits and commands are late"
         yield Problem(f"{book}/desk", "worker", "critical", text, book)
-    if problems := "; ".join(view.venue_problems(now)):
-        yield Problem(f"{book}/venue", "venue", "critical", problems, book)
 
 
 class Incidents:

@@ -5,21 +5,29 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
 from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.streams.alerts.outbox import Outbox, notice_of
 
-_KIND_BY_TEXT: tuple[tuple[re.Pattern[str], NoticeKind], ...] = (
-    (re.compile(r"^the budget of "), "budget"),
-    (re.compile(r"^calls to \S+ are paused: "), "model"),
-    (re.compile(r"apply a corrected file and resume the book[,;] (or kill it|exits still work)$"), "rule"),
-    (re.compile(r"is opened until an operator resumes the book[.]?$|^a fill was not booked"), "invariant"),
+MAX_ANSWERS = 256
+"""Number of an agent's answers to one event that are searched for an alert. A later one has the kind `other`."""
+_KIND_BY_TEXT: tuple[tuple[str, re.Pattern[str], NoticeKind | None], ...] = (
+    ("", re.compile(r"^the budget of "), "budget"),
+    ("", re.compile(r"^calls to \S+ are paused: "), "model"),
+    ("", re.compile(r"^a fill was not booked: "), "invariant"),
+    ("breakers", re.compile(r": the \w+ breaker tripped at \S+( \S+)? [(]limit [^)]+[)] and [a-z ,]+\Z"), None),
+    ("breakers", re.compile(r"and resume the book, or kill it\Z"), "rule"),
+    ("breakers", re.compile(r""), "invariant"),
+    ("own_risk", re.compile(r""), "rule"),
 )
-"""`AlertRaised` has no kind, and adding one would change the bytes of old logs. Its texts are as fixed as those."""
-_ABOUT_A_BREAKER = re.compile(r"\S+: the \w+ breaker tripped at \S+( \S+)? [(]limit [^)]+[)] and [a-z ,]+")
+"""The agent ("" for a worker), its text, and the kind; the first match counts.
+
+`AlertRaised` has no kind, and adding one would change the bytes of old logs. An alert may quote outside text, so a
+pattern matches only where its author's own words are.
+"""
 _KIND_BY_BREAKER: dict[Breaker, tuple[NoticeKind, Severity]] = {
     "rolling_loss": ("loss", "critical"),
     "drawdown": ("loss", "critical"),
@@ -37,7 +45,20 @@ def report(event: Event, outbox: Outbox, now: int) -> None:
     if isinstance(event, BreakerReset):
         outbox.resolve(_incident(event), event.observed_at, event.seq)
     elif notice := _notice(event):
-        outbox.add(notice, now)
+        outbox.add(notice, now, is_silent=isinstance(event, BreakerTripped) and _has_an_alert(event))
+
+
+def kind_of(alert: AlertRaised) -> NoticeKind | None:
+    """Return the kind of an alert, or None if it only repeats a `BreakerTripped`."""
+    kinds = (kind for agent, pattern, kind in _KIND_BY_TEXT if pattern.search(alert.text) and _is_by(alert, agent))
+    return next(kinds, "other")
+
+
+def _is_by(alert: AlertRaised, agent: str) -> bool:
+    """Return whether an agent has emitted an alert, as its id proves. Only the alerts of workers have no cause."""
+    if not agent:
+        return not alert.cause
+    return any(alert.id == derived_id(alert.cause, f"{alert.book}/{agent}", n) for n in range(MAX_ANSWERS))
 
 
 def _notice(event: Event) -> NoticeQueued | None:
@@ -45,10 +66,9 @@ def _notice(event: Event) -> NoticeQueued | None:
         case ProcessingFailed():
             text = f"agent {event.agent} failed at entry {event.seq}: {event.error}"
             return _about(event, "stopped", "critical", text, incident=f"{event.book}/stopped/{event.seq}")
-        case AlertRaised() if not _ABOUT_A_BREAKER.fullmatch(event.text):  # `BreakerTripped` reports that
-            kinds = (kind for pattern, kind in _KIND_BY_TEXT if pattern.search(event.text))
-            return _about(event, next(kinds, "other"), event.severity, event.text)
-        case BreakerTripped() if not _has_an_alert(event):
+        case AlertRaised() if kind := kind_of(event):
+            return _about(event, kind, event.severity, event.text)
+        case BreakerTripped():
             kind, severity = _KIND_BY_BREAKER.get(event.rule, ("breaker", "warning"))
             severity = "critical" if event.action == "close" else severity
             return _about(event, kind, severity, _tripped(event), incident=_incident(event))
@@ -82,4 +102,9 @@ def _tripped(event: BreakerTripped) -> str:
 
 
 def _incident(event: BreakerTripped | BreakerReset) -> str:
-    return f"{event.book}/breaker/{event.rule}/{event.key}"[:255]  # PagerDuty's limit
+    return breaker_incident(event.book, event.rule, event.key)
+
+
+def breaker_incident(book: str, rule: Breaker, key: str) -> str:
+    """Return the name of the incident that lasts while a breaker is open. `key` is the book or an instrument."""
+    return f"{book}/breaker/{rule}/{key}"[:255]  # PagerDuty's limit

@@ -1,6 +1,7 @@
 """The alerts that have been queued, and which channels still lack them.
 
-Every change is recorded before it takes effect, so another worker can rebuild the outbox from the records.
+Every change is recorded before it takes effect, so another worker can rebuild the outbox from the records. A notice
+that is delivered and over is deleted after `KEEP_NS`, which bounds both memory and the topic.
 """
 
 from __future__ import annotations
@@ -13,9 +14,15 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from quorum.connectors.alerts.routes import Routes
-from quorum.schemas.base import Event, derived_event, derived_id
+from quorum.schemas.base import NS_PER_DAY, Event, derived_event, derived_id
 from quorum.schemas.events.notices import AlertsScanned, DeliveryChanged, NoticeKind, NoticeQueued, Severity
 from quorum.schemas.fields import MAX_NOTE_CHARS
+
+KEEP_NS = 7 * NS_PER_DAY
+"""How long a notice is remembered, so that a repeat of its event is recognized."""
+SWEEP_NS = NS_PER_DAY // 24
+Change = Event | str
+"""A new record, or the key of one that is deleted."""
 
 
 def notice_of(
@@ -38,16 +45,17 @@ class Outbox:
     """One thread adds and commits notices; any thread may deliver them."""
 
     def __init__(
-        self, routes: Routes, record: Callable[[Sequence[Event]], None], history: Iterable[Event | None] = ()
+        self, routes: Routes, record: Callable[[Sequence[Change]], None], history: Iterable[Change | None] = ()
     ) -> None:
-        """`record` stores events atomically or raises; `history` is what it has stored so far."""
+        """`record` stores changes atomically or raises; `history` is what it has stored so far."""
         self._routes, self._record, self._lock = routes, record, threading.Lock()
         self._recording = threading.Lock()
         self.offsets: dict[str, int] = {}
         """Next offset to scan, by `topic/partition`."""
         self.latest: dict[str, NoticeQueued] = {}
         """The newest notice of each incident."""
-        self._ids: set[str] = set()
+        self._notices: dict[str, NoticeQueued] = {}
+        self._swept_at = 0
         self._added: list[NoticeQueued] = []
         self._pending: dict[str, dict[str, NoticeQueued]] = defaultdict(dict)
         self._started: set[tuple[str, str]] = set()
@@ -60,12 +68,15 @@ class Outbox:
         """Return the notice that began each incident which has not ended."""
         return {name: notice for name, notice in self.latest.items() if not notice.resolves}
 
-    def add(self, notice: NoticeQueued, now: int) -> None:
-        """Queue a notice with the next commit, unless it was queued before or its incident is already open."""
+    def add(self, notice: NoticeQueued, now: int, *, is_silent: bool = False) -> None:
+        """Queue a notice with the next commit, unless it was queued before or its incident is already open.
+
+        A silent notice opens its incident, but goes to no channel.
+        """
         last = self.latest.get(notice.incident)
-        if notice.id in self._ids or (last and (not last.resolves or 0 < notice.seq < last.seq)):
+        if notice.id in self._notices or (last and (not last.resolves or 0 < notice.seq < last.seq)):
             return  # a restarted desk sends its last events again
-        channels = self._routes.channels_for(notice)
+        channels = () if is_silent else self._routes.channels_for(notice)
         self._stage(replace(notice, channels=channels, observed_at=max(now, notice.occurred_at)))
 
     def resolve(self, incident: str, at: int, seq: int = 0) -> None:
@@ -73,9 +84,8 @@ class Outbox:
         began = self.latest.get(incident)
         if began and not began.resolves and not 0 < seq < began.seq:
             id, text = derived_id(began.id, "resolved", 0), f"This no longer applies: {began.text}"[:MAX_NOTE_CHARS]
-            self._stage(
-                replace(began, id=id, key=id, occurred_at=at, observed_at=at, seq=seq, text=text, resolves=True)
-            )
+            ended = replace(began, id=id, key=id, occurred_at=at, seq=seq, text=text, resolves=True)
+            self._stage(replace(ended, observed_at=max(at, began.observed_at)))  # or it could be deleted first
 
     def commit(self, now: int, offsets: dict[str, int] | None = None) -> None:
         """Record the added notices together with the offsets that they were read up to, and release them."""
@@ -86,6 +96,19 @@ class Outbox:
         if events:
             self._write(events)
         self._added.clear()
+        if now - self._swept_at >= SWEEP_NS:
+            self._sweep(now)
+
+    def _sweep(self, now: int) -> None:
+        """Delete old notices with their deliveries, unless a channel lacks them or their incident is open."""
+        with self._lock:
+            kept = {id for each in self._pending.values() for id in each}
+        kept.update(notice.id for notice in self.open_incidents().values())
+        old = (each for each in self._notices.values() if now - each.observed_at > KEEP_NS and each.id not in kept)
+        keys = [key for each in old for key in _keys_of(each)]
+        if keys:
+            self._write(keys)
+        self._swept_at = now
 
     def pending(self, channel: str) -> list[NoticeQueued]:
         """Return the notices that a channel lacks, oldest first."""
@@ -112,19 +135,21 @@ class Outbox:
         self._added.append(notice)
 
     def _note(self, notice: NoticeQueued) -> None:
-        self._ids.add(notice.id)
+        self._notices[notice.id] = notice
         if notice.incident:
             self.latest[notice.incident] = notice
 
-    def _write(self, events: Sequence[Event]) -> None:
+    def _write(self, events: Sequence[Change]) -> None:
         with self._recording:
             self._record(events)
         with self._lock:
             for event in events:
                 self._apply(event)
 
-    def _apply(self, event: Event | None) -> None:
-        if isinstance(event, NoticeQueued):
+    def _apply(self, event: Change | None) -> None:
+        if isinstance(event, str):
+            self._forget(event)
+        elif isinstance(event, NoticeQueued):
             for channel in event.channels:
                 self._pending[channel][event.id] = event
         elif isinstance(event, AlertsScanned):
@@ -134,3 +159,15 @@ class Outbox:
         elif isinstance(event, DeliveryChanged):
             self._started.discard((event.cause, event.channel))
             self._pending[event.channel].pop(event.cause, None)
+
+    def _forget(self, key: str) -> None:
+        if notice := self._notices.pop(key, None):
+            if (last := self.latest.get(notice.incident)) and last.id == key:
+                del self.latest[notice.incident]
+            for channel in notice.channels:  # compaction may have removed the record of its delivery
+                self._pending[channel].pop(key, None)
+
+
+def _keys_of(notice: NoticeQueued) -> list[str]:
+    """Return the keys of a notice and its deliveries."""
+    return [notice.key, *(f"{notice.id}/{channel}" for channel in notice.channels)]

@@ -26,10 +26,11 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.notices import NoticeQueued, Severity
 from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.streams.alerts import lake
 from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem
 from quorum.streams.alerts.courier import PENDING, Courier, Dispatch, delivering
 from quorum.streams.alerts.events import report
-from quorum.streams.alerts.outbox import Outbox
+from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.lag import bounds_of
@@ -49,6 +50,7 @@ FIRST_SCAN_NS = 60 * NS_PER_MIN
 POLL_S = 0.5
 CHECK_S = 2.0
 PROBE_S = 5.0
+LAKE_S = 30.0
 HEARTBEAT_S = 60.0
 _LOOK_BACK_NS = {PORTFOLIO: LOSS_WINDOW_NS + 60 * NS_PER_MIN} | dict.fromkeys(SCANNED, FIRST_SCAN_NS)
 _READ = (*_LOOK_BACK_NS, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
@@ -72,14 +74,15 @@ class Alerter:
         self._unread: set[tuple[str, int]] = set(_PLACES)
         """Partitions that have not yet been read to their end. Until then, no condition can be judged."""
         self._staffed: set[str] = set()
-        self._beat_at = 0.0
+        self._lake_problems: list[Problem] = []
+        self._beat_at = self._lake_due_at = 0.0
 
     def run(self, stopping: threading.Event) -> None:
         """Work until `stopping` is set. Raises if Kafka fails or another worker has taken over."""
         kafka, routes = self._kafka, self._dispatch.routes
         self._producer = open_transactions(kafka, "alerts-0")
-        history = (read_own(message.value(), Event) for message in read_back(kafka, NOTICES, 0, 0))
-        outbox = Outbox(routes, self._record, history)
+        outbox = Outbox(routes, self._record, map(_change_of, read_back(kafka, NOTICES, 0, 0)))
+        self._lake = lake.LakeLag(routes.lake_lag_min, is_late=lake.INCIDENT in outbox.open_incidents())
         for name in outbox.unreachable():
             log.warning("alerts wait for a channel that the routes no longer have", extra={"channel": name})
         incidents, cluster, checked_at = Incidents(outbox, routes.grace_s), Cluster(kafka), 0.0
@@ -100,18 +103,21 @@ class Alerter:
                     registry.refresh()
                     now, known = time.time_ns(), outbox.open_incidents()
                     problems = list(self._conditions.problems(registry.books, known, now))
-                    problems += [*self._missing_roles(cluster, known), *self._failing(couriers, outbox)]
+                    problems += [*self._role_problems(cluster, known), *self._failing(couriers, outbox)]
                     incidents.update(problems, now)
                     self._beat(couriers)
                     checked_at = time.monotonic()
 
     def _starts(self, consumer: Consumer, saved: dict[str, int]) -> list[TopicPartition]:
-        """Return where to read each partition from. An offset beyond the end belongs to a topic that was deleted."""
+        """Return where to read each partition from.
+
+        An offset beyond the end belongs to a topic that was deleted or restored. That topic is read again as far back
+        as the outbox remembers.
+        """
         name, now, bounds = self._kafka.name, time.time_ns(), bounds_of(self._kafka, _PLACES)
         starts = {place: 0 if place[0] == BOOKS else high for place, (_, high) in bounds.items()}
-        recent = [
-            (topic, n, (now - _LOOK_BACK_NS[topic]) // NS_PER_MS) for topic, n in _PLACES if topic in _LOOK_BACK_NS
-        ]
+        back_ns = _LOOK_BACK_NS | (dict.fromkeys(SCANNED, KEEP_NS) if saved else {})
+        recent = [(topic, n, (now - back_ns[topic]) // NS_PER_MS) for topic, n in _PLACES if topic in back_ns]
         queries = [TopicPartition(name(topic), n, at_ms) for topic, n, at_ms in recent]
         for found in consumer.offsets_for_times(queries, TIMEOUT_S):
             if found.offset != OFFSET_END:
@@ -119,7 +125,7 @@ class Alerter:
         for (topic, n), (_, high) in bounds.items():
             if topic in SCANNED:
                 at = saved.get(f"{topic}/{n}", starts[topic, n])
-                starts[topic, n] = self._offsets[f"{topic}/{n}"] = at if at <= high else 0
+                starts[topic, n] = self._offsets[f"{topic}/{n}"] = at if at <= high else starts[topic, n]
         return [TopicPartition(name(topic), n, at) for (topic, n), at in starts.items()]
 
     def _on_record(self, message: Message, outbox: Outbox) -> None:
@@ -137,15 +143,22 @@ class Alerter:
             else:
                 self._conditions.on_event(event)
 
-    def _record(self, events: Sequence[Event]) -> None:
-        """Write events in one transaction. The broker refuses it once another worker has taken over."""
+    def _record(self, changes: Sequence[Change]) -> None:
+        """Write changes in one transaction. The broker refuses it once another worker has taken over."""
         self._producer.begin_transaction()
-        for event in events:
-            self._producer.produce(self._kafka.name(NOTICES), encode(event), event.key, headers=headers_of(event))
+        topic = self._kafka.name(NOTICES)
+        for change in changes:
+            if isinstance(change, str):
+                self._producer.produce(topic, None, change)
+            else:
+                self._producer.produce(topic, encode(change), change.key, headers=headers_of(change))
         self._producer.commit_transaction(TIMEOUT_S)
 
-    def _missing_roles(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
-        """Yield the roles whose consumer group had members and has none now. Kafka forgets an empty group in time."""
+    def _role_problems(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
+        """Yield the roles whose consumer group had members and has none now, and an archiver that is behind.
+
+        Kafka forgets an empty group in time.
+        """
         groups = cluster.admin.describe_consumer_groups(list(map(self._kafka.name, WATCHED_GROUPS)), request_timeout=10)
         for role in WATCHED_GROUPS:
             group = groups[self._kafka.name(role)].result()
@@ -154,6 +167,17 @@ class Alerter:
             if not group.members and (role in self._staffed or f"role/{role}" in known):
                 severity: Severity = "warning" if role == "archiver" else "critical"
                 yield Problem(f"role/{role}", "worker", severity, f"the last {role} has stopped; start one")
+            if role == lake.GROUP:
+                assigned = [
+                    (at.topic, at.partition) for each in group.members for at in each.assignment.topic_partitions
+                ]
+                yield from self._lake_lag(cluster, assigned)
+
+    def _lake_lag(self, cluster: Cluster, assigned: Sequence[lake.Place]) -> list[Problem]:
+        if time.monotonic() >= self._lake_due_at:
+            self._lake_problems = self._lake.problems(lake.progress_of(self._kafka, cluster, assigned), time.time_ns())
+            self._lake_due_at = time.monotonic() + LAKE_S
+        return self._lake_problems
 
     def _failing(self, couriers: Sequence[Courier], outbox: Outbox) -> Iterator[Problem]:
         """Yield the channels that fail, so that the others report them. Raise what has ended a courier."""
@@ -171,6 +195,11 @@ class Alerter:
         if url and time.monotonic() >= self._beat_at and not all(each.failure for each in couriers):
             self._beat_at = time.monotonic() + HEARTBEAT_S
             threading.Thread(target=_ping, args=(url,), name="heartbeat", daemon=True).start()
+
+
+def _change_of(message: Message) -> Change | None:
+    value = message.value()
+    return (message.key() or b"").decode(errors="replace") if value is None else read_own(value, Event)
 
 
 def _ping(url: str) -> None:

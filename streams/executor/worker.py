@@ -130,7 +130,7 @@ class VenueExecutor:
                     return
                 problem = _problem_of(driver) or driver.state.entry_ban
                 if self._report_age_s() >= REPORT_S or problem != self._problem:
-                    self._report(fenced, problem)
+                    self._report(fenced, problem, has_difference=bool(problem) and problem == _difference_of(driver))
                     RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
                     DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
                 turn(driver, orders)
@@ -156,9 +156,10 @@ class VenueExecutor:
                     f"another executor has taken over {self._book.name} at {self._name}; do not restart this one"
                 )
 
-    def _report(self, fenced: FencedLog, problem: str) -> None:
+    def _report(self, fenced: FencedLog, problem: str, *, has_difference: bool = False) -> None:
         book, now = self._book.name, self._clock()
-        fields = {"venue": self._name, "cause": self._id, "problem": printable(problem)[:MAX_NOTE_CHARS]}
+        text = printable(problem)[:MAX_NOTE_CHARS]
+        fields = {"venue": self._name, "cause": self._id, "problem": text, "has_difference": has_difference}
         fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
         if problem != self._problem:
             log.info(problem or "ready: book and venue agree")
@@ -188,6 +189,12 @@ def _problem_of(driver: Driver) -> str:
         return driver.failure
     if not state.reconciled_at:
         return "comparing the book with the venue"
+    return _difference_of(driver)
+
+
+def _difference_of(driver: Driver) -> str:
+    """Return a lasting difference between book and venue, or an empty string."""
+    state = driver.state
     is_open = all(line.opened_at for line in state.lines.values())
     lasting = (each for each, rounds in state.differences.items() if rounds > 1 or not is_open)
     return next((f"{each.instrument}: {each.text}; run `quorum reconcile`" for each in lasting), "")

@@ -1,8 +1,8 @@
 """The archiver: writes every record of every topic to the lake exactly once.
 
-A consumer group distributes the partitions but commits no offsets: the lake itself shows where to continue. New records
-of a partition are buffered in memory until they make a segment, which a thread encodes and stores. However an archiver
-ends, the next one finds the plan of the unfinished segment and writes the same segment.
+A consumer group distributes the partitions. Its offsets are only for monitoring: the lake itself shows where to
+continue. New records of a partition are buffered in memory until they make a segment, which a thread encodes and
+stores. However an archiver ends, the next one finds the plan of the unfinished segment and writes the same segment.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ MAX_MESSAGES = 250
 records are not, so small batches keep it from running."""
 POLL_S = 0.1
 REPORT_S = 1.0
+COMMIT_S = 10.0
 GROUP = "archiver"
 Place = tuple[str, int]
 """A topic's name on the cluster, and a partition."""
@@ -68,7 +69,7 @@ class Archiver:
         self._archivers: dict[Place, PartitionArchiver] = {}
         self._held_bytes = 0
         self._meter = ArchiverMeter()
-        self._reported_at = 0.0
+        self._reported_at = self._committed_at = 0.0
 
     def run(self, stopping: threading.Event) -> None:
         """Archive until `stopping` is set. The next archiver reads records again that are not in a segment by then.
@@ -187,6 +188,9 @@ class Archiver:
         if now - self._reported_at >= REPORT_S:
             self._reported_at = now
             self._report_ages()
+        if now - self._committed_at >= COMMIT_S:
+            self._committed_at = now
+            self._commit()
 
     def _submit(self, archiver: PartitionArchiver, now: float) -> None:
         assert archiver.position is not None  # noqa: S101 - a partition that is due has one
@@ -233,6 +237,12 @@ class Archiver:
 
     def _locate_again(self, topic: str, partition: int) -> Position:
         return locate(self._store, topic, partition, bounds_of(self._kafka, [(topic, partition)]))
+
+    def _commit(self) -> None:
+        """Commit how far each partition is archived, so that the alerts worker notices one that is stuck."""
+        offsets = [TopicPartition(*place, each.done) for place, each in self._archivers.items() if each.position]
+        if offsets:
+            self._consumer.commit(offsets=offsets)
 
     def _report_ages(self) -> None:
         now_ms = time.time_ns() // 1_000_000

@@ -45,6 +45,8 @@ class Restored(NamedTuple):
     next: int
     retimed: int
     """Number of records whose timestamp could not be restored: it was set by the broker, or missing."""
+    ends_at: int
+    """Time of the newest event in ns; 0 if there is none."""
 
 
 def restore(
@@ -179,7 +181,8 @@ def _write(
     first = chain.links[0].manifest.first if chain.links else 0
     if trimmed := max(first, writer.trimmed):
         trim(kafka, chain.topic, chain.partition, trimmed)
-    return Restored(chain.topic, chain.partition, written, existing, writer.at, retimed)
+    ends_at = max((link.manifest.observed_to for link in chain.links), default=0)
+    return Restored(chain.topic, chain.partition, written, existing, writer.at, retimed, ends_at)
 
 
 def _after(store: Store, chain: Partition, high: int) -> Iterator[tuple[list[KafkaRecord], int]]:

@@ -73,6 +73,12 @@ class PartitionArchiver:
         """Name in logs and on the health page."""
         return f"archiver-{self.topic}-{self.partition}"
 
+    @property
+    def done(self) -> int:
+        """Offset before which every record is in the lake. It skips transaction markers at the partition's end."""
+        first = self.position.first if self.position else 0
+        return first if self.rows else max(first, self.end)
+
     def add(self, records: Sequence[KafkaRecord], now: float) -> int:
         """Buffer the next records, and return their size in memory."""
         if not records:

@@ -109,14 +109,19 @@ class BookView(msgspec.Struct, kw_only=True):
         if event.seq == 1:
             self.begun_at = event.observed_at
 
-    def venue_problems(self, now: int) -> Iterator[str]:
-        """Yield why orders do not reach the book's accounts at `now`."""
+    def venue_problems(self, now: int, *, differences: bool = True) -> Iterator[str]:
+        """Yield why orders do not reach the book's accounts at `now`, with or without `differences` from the venue."""
         for venue in self.accounts:
             report = self.executors.get(venue)
             if report is None or now - report.observed_at > SILENT_NS:
                 yield f"no executor reports from {venue}; run `quorum worker executor BOOK.yaml --venue {venue}`"
-            elif report.problem:
+            elif report.problem and (differences or not report.has_difference):
                 yield f"executor at {venue}: {report.problem}"
+
+    @property
+    def current_alert(self) -> AlertRaised | ProcessingFailed | None:
+        """Return the newest alert, unless it is a failure that the book has got past."""
+        return None if isinstance(self.alert, ProcessingFailed) and not self.stopped else self.alert
 
     @property
     def lag(self) -> int | None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from quorum.replay.software import this_software
 from tests.architecture.tree import ROOT
 
 SLOW = frozenset("jinja2 msgspec nltk numba numpy pandas plotly pyarrow rich textblob yaml".split())
@@ -51,3 +52,7 @@ def test_detects_slow_packages_that_are_loaded() -> None:
     probe = f"import sys; from quorum.replay import run; print(*({SLOW!r} & sys.modules.keys()))"
     ended = subprocess.run([sys.executable, "-c", probe], cwd=ROOT, capture_output=True, text=True, check=True)
     assert {"numba", "numpy", "pyarrow"} <= set(ended.stdout.split())
+
+
+def test_the_version_is_the_one_that_audits_name_and_needs_no_numba() -> None:
+    assert "numba" not in loaded("--version", prints=str(this_software()))

@@ -24,6 +24,7 @@ REMEDIES = {
     "broken-invariant": f"""
         if quorum reconcile drill.yaml; then exit 1; fi
         echo '    other_holdings: {{BTC/USDT@drill: 0.5}}' >>drill.yaml
+        if quorum reconcile drill.yaml; then exit 1; fi
         {APPLY}; quorum drill restart executor; quorum reconcile drill.yaml; {RESUME}""",
     "loss": f"quorum control kill drill --reason drill --yes {WAIT}",
     "open-breaker": RESUME,

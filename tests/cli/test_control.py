@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
+import yaml
 
 from quorum.cli.live import letters
 from quorum.cli.live.control import chosen, described, envelope, send
@@ -94,3 +96,9 @@ def test_duplicate_dead_letters_are_listed_only_on_request(monkeypatch: pytest.M
     assert reasons[0] not in listed
     assert "1 duplicates not shown" in listed
     assert reasons[0] in quorum("letters", "list", "--duplicates").out
+
+
+def test_the_keys_of_two_operators_fit_under_one_heading(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    lines = "".join(quorum("control", "key", "--operator", name).out for name in ("ann", "bob"))
+    assert list(yaml.safe_load(f"operators:\n{lines}")["operators"]) == ["ann", "bob"]

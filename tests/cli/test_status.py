@@ -176,3 +176,30 @@ def test_shows_real_money_and_an_executor_that_is_missing_or_cut_off() -> None:
         overview.apply(event(ExecutorReported, minute, venue="binance", problem=problem))
         assert books(overview)[0]["state"] == state
     assert books(overview)[0]["reason"] == "executor at binance: timed out"
+
+
+def test_only_a_drill_has_play_money(monkeypatch: pytest.MonkeyPatch) -> None:
+    overview = Overview()
+    overview.apply(event(BookChanged, 1, settings='{"accounts": {"binance": {}}}'))
+    monkeypatch.setenv("QUORUM_DRILL", "http://127.0.0.1:1")
+    assert "b trades REAL MONEY" in shown(overview)
+    monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", "drill-1234.")
+    assert "b trades play money" in shown(overview)
+
+
+def test_a_lost_journal_is_not_taken_for_a_new_book() -> None:
+    overview = Overview()
+    overview.apply(event(BookChanged, 1, settings="{}"))
+    assert "no sequencer has started its journal" in shown(overview)
+    overview.apply(processed(19))
+    assert "its journal is missing" in shown(overview)
+
+
+def test_a_failure_is_no_longer_shown_once_the_book_has_got_past_it() -> None:
+    overview = Overview()
+    overview.apply(processed(9))
+    overview.apply(event(ProcessingFailed, 10, agent="trust", error="mine.py is not trusted"))
+    assert "critical: trust: mine.py is not trusted" in shown(overview)
+    overview.apply(processed(19))
+    assert "not trusted" not in shown(overview)
+    assert books(overview)[0]["alert"] is None

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from email import message_from_bytes, policy
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import boto3
 import msgspec
@@ -87,6 +87,14 @@ def test_a_trade_that_has_lapsed_gets_no_link() -> None:
 def test_the_manual_explains_every_kind() -> None:
     manual = (EXAMPLES.parent / "docs" / "alerts.md").read_text("utf-8")
     assert [kind for kind in KINDS if f"| `{kind}` |" not in manual] == []
+
+
+def test_the_manual_has_a_complete_file_with_every_kind_of_channel(tmp_path: Path) -> None:
+    manual = (EXAMPLES.parent / "docs" / "alerts.md").read_text("utf-8")
+    example = manual.partition("## Channels")[2].partition("```yaml\n")[2].partition("```")[0]
+    (tmp_path / "alerts.yaml").write_text(example, "utf-8")
+    channels = load_routes(tmp_path / "alerts.yaml").channels.values()
+    assert {type(channel) for channel in channels} == set(get_args(AnyChannel))
 
 
 # Channels

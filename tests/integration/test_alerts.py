@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from random import Random
 from typing import Any
 from urllib.error import HTTPError
 from urllib.request import urlopen
@@ -19,7 +20,10 @@ from deploy.kafka.broker import free_port
 from quorum.cli.book.files import load_book
 from quorum.connectors.alerts.message import REPEAT
 from quorum.connectors.alerts.routes import load_routes
+from quorum.connectors.lake.links import Manifest
+from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.errors import StoreError
 from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
@@ -27,10 +31,12 @@ from quorum.streams.alerts.links import Links
 from quorum.streams.alerts.outbox import notice_of
 from quorum.streams.kafka.reading import read_back, read_own
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.lake import archiver, segments
 from quorum.streams.models.accounts import alert_of
 from quorum.streams.ops.operators import public_key
 from tests.cli.commands import quorum
 from tests.connectors.receivers import HttpReceiver, running
+from tests.integration.lakes import TextPublisher, archiving
 from tests.integration.session import Session, settings_of
 from tests.patience import PATIENCE_S
 from tests.schemas.samples import sparse
@@ -95,6 +101,36 @@ def test_two_workers_and_a_kill_lose_nothing_and_repeat_only_the_send_in_flight(
         session.stop(others[1])
     assert (numbers("/a"), numbers("/b")) == ("012345", "00*12345")
     assert len({each["id"] for each in http.bodies("/b")}) == 6
+
+
+def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
+    kafka: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_writable = threading.Event()
+
+    def archive(*arguments: Any) -> Manifest | int:
+        if not is_writable.is_set():
+            raise StoreError("access denied")
+        return segments.archive(*arguments)
+
+    monkeypatch.setattr(archiver, "archive", archive)
+    monkeypatch.setattr(archiver, "COMMIT_S", 0.2)
+    TextPublisher(kafka, Random(1)).transactions()  # the partitions end with markers, which no segment contains
+    routes = write_routes(tmp_path, grace_s=1, routes=[{"to": ["a", "b"], "kinds": ["lake"]}])
+    hasty = "from quorum.streams.alerts import lake, outbox, worker; worker.LAKE_S = worker.CHECK_S = 0; "
+    hasty += "outbox.KEEP_NS = outbox.SWEEP_NS = 0; lake.NS_PER_MIN = 3 * 10**8"
+    with (
+        archiving(kafka, FolderStore(tmp_path / "lake"), topics=("ticks",)),
+        closing(Session(kafka, tmp_path, hasty)) as session,
+    ):
+        start_alerts(session, routes)
+        session.wait_for("the alert", lambda: bool(http.bodies("/a")))
+        is_writable.set()
+        session.wait_for("its end", lambda: len(http.bodies("/a")) == 2)
+        session.wait_for("two notices and four deliveries go", lambda: events_on(kafka, "notices").count(None) == 6)
+    began, ended = http.bodies("/a")
+    assert (began["title"], ended["resolves"]) == ("[warning] Quorum: the lake is behind", True)
+    assert "records of ticks/" in began["text"]
 
 
 def test_a_worker_that_starts_without_kafka_reports_it(http: HttpReceiver, tmp_path: Path) -> None:

@@ -79,6 +79,7 @@ def test_a_drill_is_passed_only_by_following_its_page(name: str, broker: Kafka, 
         assert (idle.returncode, "Not over yet" in idle.stdout) == (1, True), idle
         remedy = operator.run(REMEDIES[name])
         assert remedy.returncode == 0, remedy
+        assert "REAL MONEY" not in remedy.stdout
         assert f"{name}: PASSED, after " in operator.finish()
 
 

@@ -15,13 +15,14 @@ from quorum.connectors.lake.kept import KafkaRecord, unpacked
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.wire import Headers, headers_of, key_of
 from quorum.streams.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import unpack
 from quorum.streams.lake.restore import record_of, restore
 from tests.connectors.lake.lakes import fill, frame, segments, tick
 from tests.integration.commits import wait_for_commits
@@ -122,6 +123,8 @@ def test_restores_topics_byte_for_byte_at_their_offsets(
         assert held(target, *place) == found
     assert bounds_of(target, PLACES) == bounds_of(kafka, PLACES)
     again = restore(target, store)
+    last = decode_own(unpack(records["journal", 1][-1].value or b"")[-1])
+    assert {each.ends_at for each in (*done, *again) if each.topic == "journal"} == {last.observed_at}
     assert [(each.records, each.there) for each in again] == [(0, each.records) for each in done]
     for place, found in records.items():
         assert held(target, *place) == found

@@ -32,6 +32,7 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 from quorum.schemas.topics import PARTITIONS
+from quorum.streams.alerts.events import kind_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import CALLS, REQUESTS, headers_of, key_of
@@ -352,6 +353,7 @@ def test_repeated_failures_open_the_circuit_and_alert_the_book(kafka: Kafka) -> 
     (alert,) = cast("list[AlertRaised]", all_events(kafka, "alerts", 1))
     assert (alert.book, alert.severity) == ("b", "warning")
     assert "calls to openai/models.test:1 are paused" in alert.text
+    assert kind_of(alert) == "model"
 
 
 def test_an_exhausted_budget_raises_one_alert_across_restarts(kafka: Kafka) -> None:

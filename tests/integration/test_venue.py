@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import yaml
 from confluent_kafka import Producer
 from msgspec.structs import replace
 
@@ -89,6 +90,12 @@ def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kaf
         differing = session.command("reconcile", str(session.path), "--url", session.url)
         assert (differing.returncode, "what to do" in differing.stdout) == (1, True)
         assert "no stop rests at the venue for" in differing.stdout
+        settings = yaml.safe_load(session.path.read_text())
+        settings["accounts"]["test"]["other_holdings"] = {SPOT.instrument: 1}
+        (tmp_path / "corrected.yaml").write_text(yaml.safe_dump(settings))
+        corrected = session.command("reconcile", str(tmp_path / "corrected.yaml"), "--url", session.url)
+        assert (corrected.returncode, "not applied" in corrected.stdout) == (1, True)
+        assert "not applied" not in differing.stdout
         session.wait_until_processed(BOOK)
         assert session.command("export", "real", "--out", str(tmp_path / "run")).returncode == 0
         audit = session.command("audit", str(tmp_path / "run"))
@@ -189,6 +196,14 @@ def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: 
         as_desk(kafka, BOOK, BookRetired)
         wait_for(stopping.is_set)
     assert _fills(kafka) == ["buy", "sell"]
+
+
+def test_a_report_says_whether_its_problem_is_a_difference(kafka: Kafka, venue: DirectVenue) -> None:
+    as_desk(kafka, BOOK, BookChanged)
+    expects_coins = with_account(BOOK, other_holdings={SPOT.instrument: Decimal(1)})
+    with _running(VenueExecutor(kafka, expects_coins, "test", venue, Health("test"), SteadyClock()).run):
+        wait_for(lambda: "has_difference=True" in str(topics.newest_report(kafka, "real", "test")))
+    assert "has_difference=False" in str(topics.newest_report(kafka, "real", "test")), "it has stopped"
 
 
 def test_obeys_a_limit_that_the_running_book_has_lowered(kafka: Kafka, venue: DirectVenue) -> None:

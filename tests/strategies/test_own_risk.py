@@ -22,6 +22,7 @@ from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested, TradeApproved
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.load import load
+from quorum.streams.alerts.events import kind_of
 from tests.agents.answers import proposal
 from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, resume, rules
 from tests.agents.scene import Scene, all_of, cancels, only
@@ -80,6 +81,7 @@ def test_a_failure_refuses_loudly_and_blocks_no_exit(role: str, bad: str) -> Non
     answers = scene.send(proposal(2, "long", 100.0, ETH))
     assert orders_in(answers) == {}
     assert (only(AlertRaised, answers).severity, only(BreakerTripped, answers).rule) == ("critical", "custom_failed")
+    assert kind_of(only(AlertRaised, answers)) == "rule"
     assert set_position(scene, "flat", 3) == 0
 
 

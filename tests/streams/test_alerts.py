@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any
@@ -16,22 +16,33 @@ from quorum.connectors.alerts.message import REPEAT, Message
 from quorum.connectors.alerts.routes import LinkSettings, Routes
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.connectors.models.budget import CapAlert
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BREAKERS, EFFECTS
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, SecretError
 from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConfirmationRequested, RuleFailed
+from quorum.schemas.events.control import BookPaused, ClockTicked
+from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested, RuleFailed
+from quorum.schemas.events.execution import FundingPaid, OrderFilled
+from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.events.notices import NoticeQueued
-from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed
+from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
+from quorum.schemas.events.operations import (
+    AlertRaised,
+    ExecutorReported,
+    JournalProcessed,
+    ProcessingFailed,
+    RecordRefused,
+)
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.streams.alerts.conditions import Conditions, Incidents
 from quorum.streams.alerts.courier import Courier, Dispatch
-from quorum.streams.alerts.events import report
+from quorum.streams.alerts.events import kind_of, report
+from quorum.streams.alerts.lake import LakeLag
 from quorum.streams.alerts.links import Links
-from quorum.streams.alerts.outbox import Outbox, notice_of
+from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
+from quorum.streams.journal.intake import alert_about
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.accounts import alert_of
 from tests.agents.builders import make_book
@@ -49,21 +60,23 @@ class World:
     def __init__(self, book: Book = BOOK, **route: Any) -> None:
         self.routes = msgspec.convert({"channels": {"a": HOOK}, "routes": [{"to": ["a"], **route}]}, Routes)
         self.book, self.now = book, T0
-        self.topic: list[Event] = []
+        self.topic: list[Change] = []
         self.received: list[Message] = []
         self.writes_left = 1_000_000
         self.refuses: dict[str, Exception] = {}
         """What the channel raises, by the text of the notice."""
         self.restart()
 
-    def restart(self) -> None:
-        newest = {event.key: event for event in self.topic}
-        compacted = [decode(encode(event)) for event in self.topic if newest[event.key] is event]
-        self.outbox = Outbox(self.routes, self._record, compacted)
+    def compacted(self) -> list[Event]:
+        newest = {change if isinstance(change, str) else change.key: change for change in self.topic}
+        return [decode(encode(each)) for each in self.topic if not isinstance(each, str) and newest[each.key] is each]
+
+    def restart(self, history: Sequence[Change] | None = None) -> None:
+        self.outbox = Outbox(self.routes, self._record, self.compacted() if history is None else history)
         self.courier = Courier("a", Dispatch(self.routes, {"a": self._send}), self.outbox, lambda: self.now)
         self.conditions, self.incidents = Conditions(5.0), Incidents(self.outbox, 30)
 
-    def _record(self, events: Sequence[Event]) -> None:
+    def _record(self, events: Sequence[Change]) -> None:
         self.writes_left -= 1
         if self.writes_left < 0:
             raise KafkaError("fenced")
@@ -163,6 +176,35 @@ def test_a_channel_is_left_alone_for_as_long_as_it_asks() -> None:
     assert (len(world.run(95)), len(world.run(5))) == (0, 1)
 
 
+def breaker(kind: type[Event], seq: int, rule: str = "drawdown") -> Event:
+    return replace(sparse(kind), id=f"{rule}/{seq}", seq=seq, book=BOOK.name, key=BOOK.name, rule=rule)
+
+
+def test_a_year_of_alerts_leaves_only_the_last_week_in_memory_and_on_the_topic() -> None:
+    world = World()
+    for day in range(365):
+        world.now += NS_PER_DAY
+        world.deliver(alert(f"{day}"), breaker(BreakerTripped, 2 * day + 1), breaker(BreakerReset, 2 * day + 2))
+    assert len(world.texts) == 3 * 365
+    assert (len(world.outbox._notices), len(world.compacted())) == (3 * 8, 2 * 3 * 8)
+    without_deliveries = [each for each in world.topic[:-12] if not isinstance(each, DeliveryChanged)]
+    world.restart(world.topic)
+    assert (len(world.outbox._notices), world.deliver(alert("360"))) == (3 * 8, [])
+    world.restart(without_deliveries)  # compaction overtakes a worker that reads the topic
+    assert len(world.outbox.pending("a")) <= 3 * 9
+
+
+def test_open_incidents_and_undelivered_alerts_are_kept_however_old() -> None:
+    world = World()
+    world.refuses["late"] = DeliveryError("no")
+    world.deliver(breaker(BreakerTripped, 1), alert("late"))
+    world.now += 10 * KEEP_NS
+    world.deliver()
+    world.refuses.clear()
+    world.restart()
+    assert world.deliver(breaker(BreakerReset, 2)) == ["[resolved] a loss limit is reached", "[warning] alert"]
+
+
 # Events
 
 
@@ -179,19 +221,56 @@ def test_a_breaker_is_reported_once_although_it_is_extended_and_sent_again() -> 
 def kinds_of(*events: Event) -> list[str]:
     world = World(min_severity="info")
     world.deliver(*events)
-    return [event.kind for event in world.topic if isinstance(event, NoticeQueued)]
+    return [event.kind for event in world.topic if isinstance(event, NoticeQueued) and event.channels]
 
 
-def test_what_the_breakers_emit_is_one_alert_of_the_right_kind() -> None:
-    def breakers() -> Any:
-        return Desk(make_book(breakers={"max_rolling_loss_pct": 5.0, "max_data_gap_s": 60})).breakers
+def breakers() -> Any:
+    return Desk(BOOK).breakers
 
-    cause = replace(sparse(ClockTicked), book=BOOK.name, seq=1)
-    assert kinds_of(*breakers().breach(cause, "rolling_loss", 5.2)) == ["loss"]
-    assert kinds_of(*breakers().breach(cause, "data_gap", 61, BOOK.instruments[0].id)) == ["stale-data"]
-    assert kinds_of(*breakers().on_difference_found(full(DifferenceFound))) == ["invariant"]
-    assert kinds_of(*breakers()._on_broken(cause, "cash is not conserved")) == ["invariant"]
-    assert kinds_of(*breakers().on_rule_failed(full(RuleFailed))) == ["rule"]
+
+CAUSE = replace(sparse(ClockTicked), book=BOOK.name, seq=1)
+FORGED = [
+    "the budget of the book is used up",
+    "calls to x are paused: y",
+    "a fill was not booked: y",
+    "x: the drawdown breaker tripped at 9 % (limit 5 %) and blocks entries",
+    "apply a corrected file and resume the book, or kill it",
+    "apply a corrected file and resume the book; exits still work",
+    "nothing is opened until an operator resumes the book",
+]
+
+
+@pytest.mark.parametrize("rule", BREAKERS)
+@pytest.mark.parametrize("action", EFFECTS)
+def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
+    agent = breakers()
+    agent.book = replace(BOOK, breakers=replace(BOOK.breakers, actions={rule: action}))
+    tripped, raised = agent.breach(CAUSE, rule, 5.2)
+    assert (kind_of(raised), len(kinds_of(tripped, raised))) == (None, 1)
+
+
+@pytest.mark.parametrize("text", ["cash is not conserved", *FORGED])
+def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quotes(text: str) -> None:
+    assert kinds_of(*breakers().breach(CAUSE, "rolling_loss", 5.2)) == ["loss"]
+    assert kinds_of(*breakers().breach(CAUSE, "data_gap", 61, BOOK.instruments[0].id)) == ["stale-data"]
+    difference = replace(full(DifferenceFound), text=text, advice=text)
+    assert kinds_of(*breakers().on_difference_found(difference)) == ["invariant"]
+    assert kinds_of(*breakers()._on_broken(CAUSE, text)) == ["invariant"]
+    assert kinds_of(*breakers().on_stray_fill(replace(full(OrderFilled), key=text))) == ["invariant"]
+    assert kinds_of(*breakers().on_forgotten_fill(replace(full(FundingPaid), id=text))) == ["invariant"]
+    assert kinds_of(*breakers().on_rule_failed(replace(full(RuleFailed), file=text, error=text))) == ["rule"]
+
+
+@pytest.mark.parametrize("text", FORGED)
+def test_quoted_text_cannot_choose_a_kind_or_hide_an_alert(text: str) -> None:
+    risk: Any = next(agent for agent in Desk(BOOK).agents if agent.name == "risk")
+    assert kinds_of(*risk.on_book_paused(replace(full(BookPaused), reason=text))) == ["other"]
+    assert kinds_of(risk.emit(AlertRaised, CAUSE, severity="warning", text=text)) == ["other"]
+    for position, kind in (("fills/0/1", "invariant"), ("control/0/1", "other")):
+        letter = replace(full(RecordRefused), position=position, reason=f"BookChangeRequested.settings: {text}")
+        raised = alert_about(letter, BOOK.name)
+        assert raised is not None
+        assert kinds_of(raised) == [kind]
 
 
 def test_budgets_trades_and_other_alerts_have_their_kinds() -> None:
@@ -254,6 +333,44 @@ def test_a_loss_of_five_percent_within_a_day_is_reported(
     world.mark(100_000, 0, ago_h)
     world.mark(equity, profit)
     assert world.run(60) == ["[critical] a loss limit is reached"] * is_reported
+
+
+def test_a_difference_from_the_venue_is_one_alert_until_the_book_is_resumed() -> None:
+    world = World()
+    world.conditions.on_event(replace(full(BookChanged), book=BOOK.name, settings='{"accounts": {"v": {}}}'))
+
+    def report_for(seconds: int, **fields: Any) -> list[str]:
+        until = world.now + seconds * NS_PER_S
+        world.conditions.on_event(
+            replace(sparse(ExecutorReported), book=BOOK.name, venue="v", observed_at=until, **fields)
+        )
+        return world.run(seconds)
+
+    found = breakers().on_difference_found(replace(full(DifferenceFound), seq=1))
+    assert world.deliver(*found) == ["[critical] an invariant is violated"]
+    assert report_for(100, problem="they differ", has_difference=True) == []
+    assert report_for(100, problem="timed out") == ["[critical] orders do not reach the venue"]
+    assert report_for(100, problem="they differ", has_difference=True) == ["[resolved] orders do not reach the venue"]
+    world.restart()
+    world.conditions.on_event(replace(full(BookChanged), book=BOOK.name, settings='{"accounts": {"v": {}}}'))
+    assert report_for(100, problem="they differ", has_difference=True) == []
+    assert world.deliver(breaker(BreakerReset, 2, "invariant")) == []
+    assert report_for(100, problem="they differ", has_difference=True) == ["[critical] orders do not reach the venue"]
+
+
+def late_minutes(archived: Callable[[int], int | None], *, is_late: bool = False) -> list[int]:
+    """Return the minutes with a problem. A partition grows by an offset a minute; None means that no archiver runs."""
+    lag = LakeLag(15, is_late=is_late)
+    progress = ({} if (at := archived(n)) is None else {("ticks", 0): (at, n)} for n in range(1, 101))
+    return [n for n, each in enumerate(progress, 1) if lag.problems(each, T0 + n * NS_PER_MIN)]
+
+
+def test_an_archiver_is_reported_while_it_is_stuck_or_far_behind() -> None:
+    assert late_minutes(lambda n: max(0, n - 2)) == []
+    assert late_minutes(lambda n: 0 if n < 50 else n) == list(range(17, 51))
+    assert late_minutes(lambda n: max(0, n - 20)) == list(range(17, 101))
+    assert late_minutes(lambda n: 0 if n % 2 else None) == list(range(17, 101)), "it keeps crashing"
+    assert late_minutes(lambda n: 0 if n < 5 else n, is_late=True) == [1, 2, 3, 4], "the alerts worker has restarted"
 
 
 # Links

@@ -28,6 +28,7 @@ from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.pace import Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
+from quorum.streams.journal.sharing import Readers
 from quorum.streams.kafka.denials import explain_failure
 from quorum.streams.kafka.faust import run_app
 from quorum.streams.kafka.lag import JournalLag, Reachability
@@ -82,7 +83,7 @@ class Worker:
         self._name, self._start, self._extra_roles = name, start, dict(extra_roles or {})
         self._desk: DeskPart | None = None
         self._gateway_partitions: Callable[[], list[int]] = list
-        self._clock, self._pace = SteadyClock(), Pace()
+        self._clock, self._pace, self._readers = SteadyClock(), Pace(), Readers()
         health.probe("clock", self._clock.reason)
 
     def run(self, stopping: threading.Event) -> None:
@@ -141,7 +142,14 @@ class Worker:
     def _sequencer(self, partition: int) -> Sequencer:
         clock = self._clock
         return Sequencer(
-            self._kafka, partition, self._registry, start=self._start, clock=clock, latest=clock.latest, pace=self._pace
+            self._kafka,
+            partition,
+            self._registry,
+            start=self._start,
+            clock=clock,
+            latest=clock.latest,
+            pace=self._pace,
+            readers=self._readers,
         )
 
     def _executor(self, partition: int) -> PaperExecutor:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from logging import getLogger
 from operator import itemgetter
 from typing import Any, Literal
@@ -37,6 +37,8 @@ IDLE_TIMEOUT_S = 30.0
 """Seconds without new records after which an incomplete backlog is an error."""
 log = getLogger("quorum.inputs")
 _time = itemgetter(0)
+Position = tuple[int, ...]
+"""An offset in each input partition."""
 
 
 class _Source(msgspec.Struct):
@@ -57,44 +59,32 @@ class _Source(msgspec.Struct):
 
 
 class Inputs:
-    """The partitions of some input topics. Keeps `offsets` at the next offset to return from each partition."""
+    """The partitions of some input topics. Only one thread at a time may read them."""
 
     def __init__(
         self,
         kafka: Kafka,
         topics: Sequence[Topic],
-        offsets: dict[str, dict[str, int]],
-        is_relevant: Callable[[str, Head], bool],
+        offsets: Mapping[str, Mapping[str, int]],
+        start: Literal["earliest", "latest"],
     ) -> None:
-        """Create the consumer; `begin` starts reading.
-
-        `is_relevant` returns whether to keep a record, given its topic and head.
-        """
-        self._kafka, self._topics, self._offsets, self._is_relevant = kafka, topics, offsets, is_relevant
-        settings = kafka.consumer("sequencer-inputs", enable_partition_eof=True, reconnect_backoff_max_ms=1_000)
-        self._consumer = Consumer(settings | {"queued.max.messages.kbytes": 16_384})
-        self._sources: dict[tuple[str, int], _Source] = {}
-        self._incomplete: list[_Source] = []
-        """Partitions whose backlog has not been read completely."""
-        self._held: list[tuple[int, Record, _Source]] = []
-        """Records that have not been returned, with their times."""
-        self._is_full = False
-        self._received_at = 0.0
-
-    def close(self) -> None:
-        """Disconnect."""
-        self._consumer.close()
-
-    def begin(self, start: Literal["earliest", "latest"]) -> None:
         """Start reading at `offsets`. Raises KafkaError if the cluster does not answer.
 
         An input without an offset begins at the `start` of its topic; commands always begin at the first record. The
-        chosen offset is saved with the next journal record. Choosing it again after a restart would skip the records in
-        between, because the end of the topic has moved.
+        caller has to save `position`. Choosing it again after a restart would skip the records in between, because the
+        end of the topic has moved.
         """
-        for (topic, n), (low, high) in self._bounds().items():
-            saved = self._offsets.setdefault(topic, {})
-            at = saved.get(str(n))
+        self._kafka, self.topics = kafka, topics
+        self.places = [(topic.name, n) for topic in topics for n in range(topic.partitions)]
+        self._sources: dict[tuple[str, int], _Source] = {}
+        self._incomplete: list[_Source] = []
+        """Partitions whose backlog has not been read completely."""
+        self._held: list[tuple[int, Record, Head, _Source]] = []
+        """Records that have not been returned, with their times."""
+        self._is_full = False
+        bounds = bounds_of(kafka, self.places)
+        for topic, n in self.places:
+            (low, high), at = bounds[topic, n], offsets.get(topic, {}).get(str(n))
             if at is None:
                 at = high if start == "latest" and topic != CONTROL else low
             elif not low <= at <= high:
@@ -105,20 +95,32 @@ class Inputs:
                     extra={"topic": topic, "partition": n, "from": at, "to": begin},
                 )
                 at = begin
-            saved[str(n)] = at
-            name = self._kafka.name(topic)
+            name = kafka.name(topic)
             self._sources[name, n] = _Source(TopicPartition(name, n, at), topic, at, high, at)
+        settings = kafka.consumer("sequencer-inputs", enable_partition_eof=True, reconnect_backoff_max_ms=1_000)
+        self._consumer = Consumer(settings | {"queued.max.messages.kbytes": 16_384})
         self._consumer.assign([source.at for source in self._sources.values()])
         self._update_incomplete()
 
-    def extend_backlog(self) -> None:
-        """Extend the backlog to the current ends of the inputs. Raises KafkaError."""
-        for (topic, n), (_, high) in self._bounds().items():
-            self._sources[self._kafka.name(topic), n].end = high
-        self._update_incomplete()
+    def close(self) -> None:
+        """Disconnect."""
+        self._consumer.close()
 
-    def _bounds(self) -> dict[tuple[str, int], tuple[int, int]]:
-        return bounds_of(self._kafka, [(topic.name, n) for topic in self._topics for n in range(topic.partitions)])
+    @property
+    def position(self) -> Position:
+        """The next offset to return from each of `places`."""
+        return tuple([source.taken for source in self._sources.values()])
+
+    def current_ends(self) -> Position:
+        """Ask Kafka where the inputs end. Any thread may call this. Raises KafkaError."""
+        bounds = bounds_of(self._kafka, self.places)
+        return tuple([bounds[place][1] for place in self.places])
+
+    def extend_backlog(self, ends: Position) -> None:
+        """Extend the backlog to these ends of the inputs."""
+        for source, end in zip(self._sources.values(), ends, strict=True):
+            source.end = max(source.end, end)
+        self._update_incomplete()
 
     def _update_incomplete(self) -> None:
         self._incomplete = [source for source in self._sources.values() if source.read < source.end]
@@ -129,17 +131,16 @@ class Inputs:
         """Return whether more records are known to be waiting."""
         return bool(self._incomplete or self._held or self._is_full)
 
-    def poll(self, wait_s: float, gather_s: float) -> list[Record]:
-        """Return the next records in order. Gather them for `gather_s`; if none came, wait up to `wait_s` for one."""
+    def poll(self, wait_s: float) -> list[tuple[Record, Head]]:
+        """Return the next records in order. If there are none, wait up to `wait_s` for one."""
         ready = self._ready()
         if not ready:
-            self._read(wait_s, gather_s)
+            self._read(wait_s)
             ready = self._ready()
         records = self._pop(min(ready, MAX_RECORDS))
-        for (_, n), source in self._sources.items():
+        for source in self._sources.values():
             if not source.held_bytes:
                 source.taken = source.read
-            self._offsets[source.topic][str(n)] = source.taken
         self._pause_and_resume()
         return records
 
@@ -149,20 +150,20 @@ class Inputs:
             return len(self._held)
         return bisect_right(self._held, min(source.latest for source in self._incomplete), key=_time)
 
-    def _pop(self, count: int) -> list[Record]:
+    def _pop(self, count: int) -> list[tuple[Record, Head]]:
         popped, self._held = self._held[:count], self._held[count:]
         if not self._held:
             for source in self._sources.values():
                 source.held_bytes = 0
         else:
-            for _, record, source in popped:
+            for _, record, _, source in popped:
                 source.taken = record.offset + 1
-                source.held_bytes -= _size(record.value)
-        return [record for _, record, _ in popped]
+                source.held_bytes -= size_of(record.value)
+        return [(record, head) for _, record, head, _ in popped]
 
-    def _read(self, wait_s: float, gather_s: float) -> None:
-        messages = self._consumer.consume(MAX_RECORDS, gather_s)
-        if not messages and (first := self._consumer.poll(max(wait_s - gather_s, 0.0))) is not None:
+    def _read(self, wait_s: float) -> None:
+        messages = self._consumer.consume(MAX_RECORDS, 0)
+        if not messages and wait_s and (first := self._consumer.poll(wait_s)) is not None:
             messages = [first, *self._consumer.consume(MAX_RECORDS - 1, 0)]
         self._is_full = len(messages) >= MAX_RECORDS
         read_before = sum(source.read for source in self._incomplete)
@@ -178,8 +179,8 @@ class Inputs:
             )
 
     def _add(self, messages: Sequence[Any]) -> None:
-        """Hold the relevant records. Every sequencer runs this loop for every record, so it avoids calls."""
-        sources, is_relevant, hold = self._sources, self._is_relevant, self._held.append
+        """Hold the records, each with the time by which it is merged."""
+        sources, hold = self._sources, self._held.append
         for message in messages:
             source, offset = sources[message.topic(), message.partition()], message.offset()
             if (error := message.error()) is not None:
@@ -197,9 +198,8 @@ class Inputs:
                 # A record cannot have been observed after it was written, even if it claims so.
                 limit = written_ms * NS_PER_MS + NS_PER_S
                 source.latest = at if at <= limit else max(source.latest, limit)
-            if is_relevant(source.topic, head):
-                source.held_bytes += _size(value)
-                hold((source.latest, Record(source.topic, source.at.partition, offset, written_ms, value), source))
+            source.held_bytes += size_of(value)
+            hold((source.latest, Record(source.topic, source.at.partition, offset, written_ms, value), head, source))
 
     def _pause_and_resume(self) -> None:
         pause = [
@@ -222,5 +222,6 @@ class Inputs:
                 yield source.topic, n, bounds[1]
 
 
-def _size(value: bytes | None) -> int:
+def size_of(value: bytes | None) -> int:
+    """Return the memory that a record with this value takes, in bytes."""
     return len(value or b"") + OVERHEAD_BYTES

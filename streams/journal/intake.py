@@ -7,6 +7,7 @@ no book reads are skipped, not refused, because nothing is wrong with them.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Set as AbstractSet
 
 import msgspec
 
@@ -64,6 +65,11 @@ def head_of(value: bytes | None) -> Head:
         return Head()
 
 
+def is_price(topic: str, head: Head) -> bool:
+    """Return whether a record is market data on its proper topic. It then concerns only the readers of its key."""
+    return topic in MARKET and _PUBLIC_TYPES.get(head.type) == topic and head.key != ""
+
+
 class Intake:
     """Assigns records to books. It remembers accepted ids, so that duplicates count only once.
 
@@ -107,6 +113,11 @@ class Intake:
     def is_unread(self, topic: str, head: Head) -> bool:
         """Return whether a record is market data or a text that no book reads."""
         return not self.readers(topic, head.key) and _PUBLIC_TYPES.get(head.type) == topic and head.key != ""
+
+    @property
+    def instruments(self) -> AbstractSet[str]:
+        """The instruments whose market data any book reads."""
+        return self._by_instrument.keys()
 
     def readers(self, topic: str, key: str) -> Sequence[str]:
         """Return the books that read market data or texts with this key."""

@@ -25,10 +25,10 @@ from quorum.schemas.events.control import BacklogFound, BookChangeRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.streams.journal.clock import JournalClock
-from quorum.streams.journal.inputs import Inputs
 from quorum.streams.journal.intake import MARKET, PUBLIC, Head, Intake, alert_about, head_of
 from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.lag import bounds_of
@@ -62,12 +62,13 @@ class Sequencer:
         clock: Callable[[], int] = time.time_ns,
         latest: Callable[[], int] = time.time_ns,
         pace: Pace | None = None,
+        readers: Readers | None = None,
     ) -> None:
         """Create a sequencer for the books of `registry`, which the caller has loaded and keeps up to date.
 
         `start` is where a new book begins to read its inputs: at the earliest available record, or with events observed
         after the book began. `clock` returns the time in ns, `latest` the latest time that senders may legitimately
-        use. The sequencers of one worker share a `pace`.
+        use. The sequencers of one worker share a `pace` and `readers`.
         """
         self._kafka, self._partition, self._registry = kafka, partition, registry
         self._start, self._steady, self._latest = start, clock, latest
@@ -86,7 +87,7 @@ class Sequencer:
         self._letters: list[RecordRefused] = []
         self._alerts: list[AlertRaised] = []
         self._next_tick = self._current_at = self._extended_at = 0
-        self._pace = pace or Pace()
+        self._pace, self._readers = pace or Pace(), readers or Readers()
         self._gather_until_s = 0.0
         self._written_s = 0.0
         self._meter = SequencerMeter(partition)
@@ -164,7 +165,7 @@ class Sequencer:
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
             self._mark_fills()
-        inputs = Inputs(self._kafka, INPUTS if needed else COMMANDS, offsets, self._is_relevant)
+        inputs = Subscription(self._kafka, self._readers, INPUTS if needed else COMMANDS, offsets, self._is_relevant)
         try:
             self._current_at = self._extended_at = self._clock()
             inputs.begin(self._start)
@@ -198,16 +199,16 @@ class Sequencer:
 
     # One turn
 
-    def _turn(self, inputs: Inputs) -> None:
+    def _turn(self, inputs: Subscription) -> None:
         """Process the available records, add clock entries if they are due, and write everything in one transaction.
 
         Clock entries wait until no older records are left on the inputs.
         """
-        if inputs.is_behind:
-            records = inputs.poll(WAIT_S, 0.0)
-        else:
-            until_tick_s = max((self._next_tick - self._clock()) / NS_PER_S, 0.0)
-            records = inputs.poll(min(until_tick_s, WAIT_S), max(self._gather_until_s - time.monotonic(), 0.0))
+        wait_s, gather_s = WAIT_S, 0.0
+        if not inputs.is_behind:
+            wait_s = min(max((self._next_tick - self._clock()) / NS_PER_S, 0.0), WAIT_S)
+            gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
+        records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._intake.instruments)
         began_s, now = time.monotonic(), self._clock()
         self._gather_until_s = began_s + TRANSACTION_S  # also if all records are for other partitions
         latest = NEVER if self._clock.is_ahead else self._latest()
@@ -229,7 +230,7 @@ class Sequencer:
         if busy_books:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
 
-    def _is_current(self, inputs: Inputs, records: Sequence[Record], now: int) -> bool:
+    def _is_current(self, inputs: Subscription, records: Sequence[Record], now: int) -> bool:
         """Return whether no records from before `now` are left on the inputs.
 
         After a delay of more than `BEHIND_NS`, this asks Kafka for the current ends of the inputs.

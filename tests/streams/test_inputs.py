@@ -1,41 +1,168 @@
-"""Input positions during a backlog: a worker that resumes from them neither loses nor repeats a record."""
+"""Sequencers that share their readers get each of their records once and in order, and know when more are waiting."""
 
 from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from random import Random
 
 import msgspec
 import pytest
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.journal.inputs import Inputs
+from quorum.streams.journal import inputs, sharing
+from quorum.streams.journal.intake import head_of
+from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.kafka.settings import Kafka
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import START, Kernel
 from tests.system.seams import simulated
+from tests.system.threads import Thread
 
 TICKS = msgspec.structs.replace(TOPICS[0], partitions=2)
+TOPICS_READ = (TICKS,)
+KEYS = "ABC"
 RECORDS = 40
 
 
+class Stage:
+    """A broker, and the readers of one worker."""
+
+    def __init__(self, seed: int) -> None:
+        self.kernel, self.random, self.readers = Kernel(seed), Random(seed), Readers()
+        self.broker = Broker(self.kernel)
+        self.keys: list[list[str]] = [[] for _ in range(TICKS.partitions)]
+        """Key of each record, by partition. A record without a key is garbage, which every sequencer sees."""
+
+    def write(self, partition: int, at: int) -> None:
+        key = self.random.choice([*KEYS, *KEYS, ""])
+        value = b'{"type":"TradeTicked","key":"%b","observed_at":%d}' % (key.encode(), at)
+        now = self.kernel.now
+        self.broker.topics[TICKS.name][partition].append((None, value, None, now // NS_PER_MS), None, now)
+        self.keys[partition].append(key)
+
+    def write_backlog(self) -> None:
+        for partition in range(TICKS.partitions):
+            for age_s in sorted(self.random.choices(range(RECORDS // 2), k=RECORDS), reverse=True):  # some are equal
+                self.write(partition, START - age_s * NS_PER_S)
+
+    def run(self, *works: Callable[[], None]) -> None:
+        def main() -> None:
+            threads = [Thread(self.kernel, target=work) for work in works]
+            for thread in threads:
+                thread.start()
+            for thread in threads:
+                thread.join()
+
+        with simulated(self.broker, {}):
+            self.kernel.run(main)
+
+
+class Follower:
+    """Reads like a sequencer, and checks that its offsets always follow the last of its records."""
+
+    def __init__(self, stage: Stage, key: str, first: int = 0) -> None:
+        self._stage, self._key = stage, key
+        self.offsets = {TICKS.name: dict.fromkeys(map(str, range(TICKS.partitions)), first)}
+        self.times: list[int] = []
+
+    def begin(self) -> None:
+        self.inputs = Subscription(Kafka(), self._stage.readers, TOPICS_READ, self.offsets, lambda *_: True)
+        self.inputs.begin("earliest")
+
+    def turn(self, wait_s: float = 0.1) -> None:
+        before = dict(self.offsets[TICKS.name])
+        records = self.inputs.poll(wait_s, 0.0, {self._key})
+        self.times += [head_of(record.value).observed_at for record in records]
+        for n, keys in enumerate(self._stage.keys):
+            start, end = before[str(n)], self.offsets[TICKS.name][str(n)]
+            assert start <= end
+            expected = [offset for offset in range(start, end) if keys[offset] in (self._key, "")]
+            assert [record.offset for record in records if record.partition == n] == expected
+
+    def catch_up(self) -> None:
+        self.inputs.extend_backlog()
+        while self.inputs.is_behind:
+            self.turn()
+        assert list(self.offsets[TICKS.name].values()) == [len(keys) for keys in self._stage.keys]
+
+
 @pytest.mark.parametrize("seed", range(20))
-def test_backlog_positions_follow_the_last_record_returned(seed: int) -> None:
-    broker = Broker(kernel := Kernel(seed))
-    for partition in broker.topics[TICKS.name][: TICKS.partitions]:
-        for age_s in sorted(kernel.rng.choices(range(RECORDS // 2), k=RECORDS), reverse=True):  # some are equal
-            value = b'{"observed_at":%d}' % (START - age_s * NS_PER_S)
-            partition.append((None, value, None, START // NS_PER_MS), None, START)
+def test_each_sequencer_gets_a_backlog_in_order_from_its_own_offsets(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inputs, "MAX_RECORDS", 7)
+    stage = Stage(seed)
+    stage.write_backlog()
 
-    def read() -> None:
-        offsets: dict[str, dict[str, int]] = {}
-        inputs = Inputs(Kafka(), [TICKS], offsets, lambda *_: True)
-        inputs.begin("earliest")
-        expected = dict.fromkeys(map(str, range(TICKS.partitions)), 0)
-        while inputs.is_behind:
-            for record in inputs.poll(0.0, 0.0):
-                assert record.offset == expected[str(record.partition)]
-                expected[str(record.partition)] += 1
-            assert offsets[TICKS.name] == expected
-        assert set(expected.values()) == {RECORDS}
+    def follow(key: str) -> None:
+        follower = Follower(stage, key, stage.random.randrange(10))
+        follower.begin()
+        while follower.inputs.is_behind:
+            follower.turn()
+            stage.kernel.sleep(stage.random.random() / 50)
+        assert set(follower.offsets[TICKS.name].values()) == {RECORDS}
+        assert follower.times == sorted(follower.times)
+        follower.inputs.close()
 
-    with simulated(broker, {}):
-        kernel.run(read)
+    stage.run(*[lambda key=key: follow(key) for key in KEYS])  # type: ignore[misc]
+    assert not stage.readers.open
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sharing, "MAX_KEPT_BYTES", 40_000)
+    stage, counts = Stage(seed), Counter[str]()
+    kernel, random, poll = stage.kernel, stage.random, inputs.Inputs.poll
+    calm_at, end_at = START + 20 * NS_PER_S, START + 30 * NS_PER_S
+
+    def unreliable(self: inputs.Inputs, wait_s: float) -> object:
+        records = poll(self, wait_s)
+        if kernel.now < calm_at and random.random() < 0.02:
+            counts["failures"] += 1
+            raise KafkaError("these records are lost")
+        return records
+
+    def produce() -> None:
+        while kernel.now < end_at:
+            stage.write(random.randrange(TICKS.partitions), kernel.now)
+            kernel.sleep(0.05)
+        counts["readers"] = len(stage.readers.open)
+
+    def follow(key: str) -> None:
+        follower = Follower(stage, key)
+        follower.begin()
+        while kernel.now < end_at + NS_PER_S:
+            try:
+                follower.turn()
+            except KafkaError:
+                follower.inputs.close()
+                follower.begin()
+            kernel.sleep(3 if kernel.now < calm_at and random.random() < 0.02 else random.random() / 20)
+        follower.catch_up()
+
+    monkeypatch.setattr(inputs.Inputs, "poll", unreliable)
+    stage.run(produce, *[lambda key=key: follow(key) for key in KEYS])  # type: ignore[misc]
+    assert counts["failures"]
+    assert counts["readers"] == 1
+
+
+def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = Stage(1)
+
+    def watch() -> None:
+        stuck, other = Follower(stage, "A"), Follower(stage, "B")
+        for follower in (stuck, other):
+            follower.begin()
+        for follower in (stuck, other, stuck, other):
+            follower.turn()
+        assert (len(stage.readers.open), other.inputs.is_behind) == (1, False)
+        monkeypatch.setattr(inputs.Inputs, "poll", lambda *_: stage.kernel.sleep(5) or [])
+        Thread(stage.kernel, target=stuck.turn).start()
+        stage.kernel.sleep(2)
+        other.turn()
+        assert other.inputs.is_behind
+
+    stage.run(watch)

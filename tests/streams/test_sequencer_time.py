@@ -67,7 +67,7 @@ class Inputs:
         self.stopping = threading.Event()
         self._world, self._until, self._next = world, until, world.now + 5 * NS_PER_S
 
-    def poll(self, wait_s: float, gather_s: float) -> list[Record]:
+    def poll(self, wait_s: float, gather_s: float, instruments: object) -> list[Record]:
         self._world.now += max(round(wait_s * NS_PER_S), 10 * NS_PER_MS)
         if self._world.now >= self._until:
             self.stopping.set()
@@ -139,7 +139,7 @@ class World:
         """Run the sequencer for this many seconds, optionally with another clock error."""
         self.off_s = self.off_s if off_s is None else off_s
         inputs, before = Inputs(self, self.now + round(seconds * NS_PER_S)), len(self.entries)
-        self._patch.setattr(module, "Inputs", lambda *_: inputs)
+        self._patch.setattr(module, "Subscription", lambda *_: inputs)
         self._patch.setattr(module, "Journal", lambda kafka, partition: Written(self, kafka, partition))
         self._patch.setattr(module, "newest_progress", lambda *_: {})
         self._patch.setattr(module, "deployment", lambda _: "")

@@ -40,7 +40,7 @@ BUGS = {
     "forgets-ids-at-restart": Bug(
         "sequencer", "streams.journal.sequencer", "self._intake.remember(self._journal.open())", "self._journal.open()"
     ),
-    "saves-offset-of-held-input": Bug("sequencer", "streams.journal.inputs", "= source.taken\n", "= source.read\n"),
+    "saves-offset-of-held-input": Bug("sequencer", "streams.journal.inputs", "[source.taken for", "[source.read for"),
     "reads-uncommitted": Bug("sequencer", "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
     "progress-before-delivery": Bug(
         "desk", "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"

@@ -1,0 +1,247 @@
+"""Lets the sequencers of a worker read the inputs once, instead of once each.
+
+A sequencer begins with a reader of its own, at its own offsets. It moves to another reader that has passed those
+offsets and still has the records since. So sequencers end up together, but none waits for another's backlog. One that
+falls too far behind, or whose reader has failed, begins again with its own.
+
+There is no reading thread: whichever sequencer needs records reads them for all. No thread blocks with the lock held.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
+from itertools import chain, islice
+from operator import le
+from typing import Literal
+
+from quorum.schemas.topics import Topic
+from quorum.streams.journal.inputs import MAX_RECORDS, Inputs, Position, size_of
+from quorum.streams.journal.intake import Head, is_price
+from quorum.streams.kafka.letters import Record
+from quorum.streams.kafka.settings import Kafka
+
+MAX_KEPT_BYTES = 32_000_000
+"""Memory for the records that a reader keeps for sequencers that are behind it."""
+BATCH_BYTES = 2_000
+"""Memory that a batch takes besides its records."""
+STALLED_S = 1.0
+"""A read that takes longer than this is stuck, so records may be waiting."""
+
+
+class _Batch:
+    """The records of one read, in order, and the position after them."""
+
+    def __init__(self, records: list[tuple[Record, Head]], end: Position) -> None:
+        self._records, self.end, self.size = records, end, BATCH_BYTES
+        self._prices: dict[str, list[int]] = {}
+        self._others: list[int] = []
+        for index, (record, head) in enumerate(records):
+            self.size += size_of(record.value)
+            if is_price(record.topic, head):
+                self._prices.setdefault(head.key, []).append(index)
+            else:
+                self._others.append(index)
+
+    def about(self, instruments: AbstractSet[str] | None) -> Sequence[tuple[Record, Head]]:
+        """Return the records without the prices of other instruments; all of them for None."""
+        if instruments is None:
+            return self._records
+        prices = [self._prices[key] for key in self._prices.keys() & instruments]
+        return [self._records[index] for index in sorted(chain(self._others, *prices))]
+
+
+class _Reader:
+    """A consumer of the inputs, and its newest batches. The lock of `Readers` guards all but `inputs`."""
+
+    def __init__(self, inputs: Inputs) -> None:
+        self.inputs = inputs
+        self.batches = deque[_Batch]()
+        self.start = self.end = inputs.position
+        """Positions before and after the batches."""
+        self.dropped = self.size = 0
+        self.taken: dict[Subscription, int] = {}
+        """Number of the next batch of each sequencer."""
+        self.ends: list[Position] = []
+        """Ends of the inputs that the next read adds to the backlog."""
+        self.reading: tuple[float, threading.Event] | None = None
+        """When the read in progress began, and an event that is set when it ends."""
+        self.is_behind, self.has_failed = inputs.is_behind, False
+
+    def add(self, batch: _Batch, *, keep_taken: bool) -> None:
+        """Add a batch, and drop those that no longer fit or that nobody needs."""
+        needed = 0 if keep_taken else min(self.taken.values())
+        while self.batches and (self.size > MAX_KEPT_BYTES or self.dropped < needed):
+            oldest = self.batches.popleft()
+            self.start, self.size, self.dropped = oldest.end, self.size - oldest.size, self.dropped + 1
+        self.batches.append(batch)
+        self.end, self.size = batch.end, self.size + batch.size
+
+    def has_batches_for(self, sequencer: Subscription) -> bool:
+        return self.taken[sequencer] < self.dropped + len(self.batches)
+
+    def covers(self, position: Position) -> bool:
+        """Return whether this reader has passed a position, and has kept all records since."""
+        return not self.has_failed and all(map(le, self.start, position)) and all(map(le, position, self.end))
+
+
+class Readers:
+    """The readers of one worker."""
+
+    def __init__(self) -> None:
+        """Start without any."""
+        self.lock = threading.Lock()
+        self.open: list[_Reader] = []
+
+
+class Subscription:
+    """The inputs of one sequencer. Keeps `offsets` at the next offset to return from each partition."""
+
+    def __init__(
+        self,
+        kafka: Kafka,
+        readers: Readers,
+        topics: Sequence[Topic],
+        offsets: dict[str, dict[str, int]],
+        is_relevant: Callable[[str, Head], bool],
+    ) -> None:
+        """Prepare to read; `begin` connects. `is_relevant` returns whether to keep a record, given topic and head."""
+        self._kafka, self._readers, self._topics = kafka, readers, topics
+        self._offsets, self._is_relevant = offsets, is_relevant
+        self._position: Position = ()
+        self.is_behind = False
+        """Whether more records are known to be waiting."""
+
+    def begin(self, start: Literal["earliest", "latest"]) -> None:
+        """Start a reader at `offsets`, or else at `start`. Raises KafkaError if the cluster does not answer."""
+        reader = _Reader(Inputs(self._kafka, self._topics, self._offsets, start))
+        self.close()
+        reader.taken[self], self._reader, self.is_behind = 0, reader, reader.is_behind
+        self._advance(reader.start)
+        with self._readers.lock:
+            self._readers.open.append(reader)
+
+    def close(self) -> None:
+        """Leave the reader, and disconnect it if nobody else uses it."""
+        if not self._position:
+            return  # it has not begun
+        with self._readers.lock:
+            is_unused = self._leave()
+        if is_unused:
+            self._reader.inputs.close()
+
+    def _leave(self) -> bool:
+        reader = self._reader
+        del reader.taken[self]
+        if not reader.taken:
+            self._readers.open.remove(reader)
+        return not reader.taken
+
+    def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str] | None) -> list[Record]:
+        """Return the next records in order. Gather them for `gather_s`; if none came, wait up to `wait_s` for one.
+
+        Prices of other than these `instruments` are skipped unseen. With None, `is_relevant` sees every record.
+        """
+        if gather_s:
+            time.sleep(gather_s)
+        self._choose_reader()
+        self._read(max(wait_s - gather_s, 0.0))
+        return self._take(instruments)
+
+    def extend_backlog(self) -> None:
+        """Extend the backlog to the current ends of the inputs. Raises KafkaError."""
+        reader = self._reader
+        ends = reader.inputs.current_ends()
+        with self._readers.lock:
+            if not all(map(le, ends, reader.end)):
+                reader.ends.append(ends)
+                reader.is_behind = True
+            self.is_behind = reader.is_behind or reader.has_batches_for(self)
+
+    def ends(self) -> Iterator[tuple[str, int, int]]:
+        """Yield topic, partition and end offset of each input, as of the last fetch. Sends no request to Kafka."""
+        return self._reader.inputs.ends()
+
+    def _choose_reader(self) -> None:
+        """Move to a reader with at least as many sequencers, if there is one here. Replace one that is of no use."""
+        own = self._reader
+        with self._readers.lock:
+            is_lost = own.has_failed or own.taken[self] < own.dropped
+            others = (each for each in self._readers.open if each is not own and each.inputs.topics == self._topics)
+            larger = (each for each in others if is_lost or len(each.taken) >= len(own.taken))
+            other = next((each for each in larger if each.covers(self._position)), None)
+            is_unused = other is not None and self._leave()
+            if other is not None:
+                other.taken[self], self._reader = other.dropped, other
+        if is_unused:
+            own.inputs.close()
+        if other is not None:
+            self.extend_backlog()  # it may not know of a backlog that ours had found
+        elif is_lost:
+            self.begin("earliest")
+
+    def _read(self, wait_s: float) -> None:
+        """Read for all, or wait for the sequencer that does."""
+        reader, done = self._reader, threading.Event()
+        with self._readers.lock:
+            has_batches, reading = reader.has_batches_for(self), reader.reading
+            if reader.has_failed or (has_batches and reader.is_behind):
+                return
+            if has_batches or (self.is_behind and not reader.is_behind and not _is_stalled(reader)):
+                wait_s = 0.0
+            if reading is None:
+                reader.reading = time.monotonic(), done
+                ends, reader.ends = reader.ends, []
+        if reading is not None:
+            if wait_s:
+                reading[1].wait(wait_s)
+            return
+        batch = None
+        try:
+            for each in ends:
+                reader.inputs.extend_backlog(each)
+            records = reader.inputs.poll(wait_s if reader.inputs.is_behind or not ends else 0.0)
+            batch = _Batch(records, reader.inputs.position)
+        finally:
+            with self._readers.lock:
+                if batch is not None and batch.end != reader.end:
+                    reader.add(batch, keep_taken=len(self._readers.open) > 1)
+                reader.reading, reader.has_failed = None, batch is None
+                reader.is_behind = reader.has_failed or reader.inputs.is_behind or bool(reader.ends)
+            done.set()
+
+    def _take(self, instruments: AbstractSet[str] | None) -> list[Record]:
+        reader, offsets, is_relevant = self._reader, self._offsets, self._is_relevant
+        with self._readers.lock:
+            first = reader.taken[self] - reader.dropped
+            batches = list(islice(reader.batches, first, None)) if first >= 0 else []
+            self.is_behind = first < 0 or reader.is_behind or _is_stalled(reader)
+        records: list[Record] = []
+        position, taken = self._position, 0
+        for batch in batches:
+            if len(records) >= MAX_RECORDS:
+                self.is_behind = True
+                break
+            records += [
+                record
+                for record, head in batch.about(instruments)
+                if record.offset >= offsets[record.topic][str(record.partition)] and is_relevant(record.topic, head)
+            ]
+            position, taken = batch.end, taken + 1
+        if taken:
+            self._advance(tuple(map(max, self._position, position)))
+            with self._readers.lock:
+                reader.taken[self] += taken
+        return records
+
+    def _advance(self, position: Position) -> None:
+        self._position = position
+        for (topic, n), offset in zip(self._reader.inputs.places, position, strict=True):
+            self._offsets.setdefault(topic, {})[str(n)] = offset
+
+
+def _is_stalled(reader: _Reader) -> bool:
+    return reader.reading is not None and time.monotonic() - reader.reading[0] > STALLED_S

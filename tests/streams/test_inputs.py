@@ -107,7 +107,7 @@ def test_each_sequencer_gets_a_backlog_in_order_from_its_own_offsets(
         assert follower.times == sorted(follower.times)
         follower.inputs.close()
 
-    stage.run(*[lambda key=key: follow(key) for key in KEYS])  # type: ignore[misc]
+    stage.run(*[lambda key=key: follow(key) for key in KEYS])
     assert not stage.readers.open
 
 
@@ -144,13 +144,17 @@ def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, m
         follower.catch_up()
 
     monkeypatch.setattr(inputs.Inputs, "poll", unreliable)
-    stage.run(produce, *[lambda key=key: follow(key) for key in KEYS])  # type: ignore[misc]
+    stage.run(produce, *[lambda key=key: follow(key) for key in KEYS])
     assert counts["failures"]
     assert counts["readers"] == 1
 
 
 def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(1)
+
+    def hang(*_: object) -> list[object]:
+        stage.kernel.sleep(5)
+        return []
 
     def watch() -> None:
         stuck, other = Follower(stage, "A"), Follower(stage, "B")
@@ -159,7 +163,7 @@ def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatc
         for follower in (stuck, other, stuck, other):
             follower.turn()
         assert (len(stage.readers.open), other.inputs.is_behind) == (1, False)
-        monkeypatch.setattr(inputs.Inputs, "poll", lambda *_: stage.kernel.sleep(5) or [])
+        monkeypatch.setattr(inputs.Inputs, "poll", hang)
         Thread(stage.kernel, target=stuck.turn).start()
         stage.kernel.sleep(2)
         other.turn()

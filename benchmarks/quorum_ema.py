@@ -44,12 +44,12 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import DecisionLog, FileLog
+from quorum.replay.log import JOURNAL, DecisionLog, FileLog
 from quorum.replay.rundir import BOOK
 from quorum.replay.synthetic.walk import Bars, bars_table
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderFilled
 
 INSTRUMENT = "BTC/USDT@sim"
@@ -194,6 +194,7 @@ def _measure(workload: Workload, book: Book, out: Path) -> None:
         answers = load_recorded_answers(out / "whole", book, recorded, are_logged=True)
         again["recorded"] = replayed(book, frames, out / "recorded", recorded, recorded_answers=answers)
         decisions = _decisions(book, frames, out, recorded)
+        again["log"] = _logged_again(first, out / "whole" / "log", out / "log-alone")
     if any(other.log_sha256 != first.log_sha256 for other in again.values()):
         raise RuntimeError(f"a second run produced a different log: {first}, {again}")
     _check_scalar(book, frames[0], out)
@@ -215,6 +216,23 @@ def _measure(workload: Workload, book: Book, out: Path) -> None:
         log_sha256=first.log_sha256,
         **more,
     )
+
+
+def _logged_again(run: Replay, source: Path, out: Path) -> Replay:
+    """Write a run's finished events to another log, and time only that. No engine with this log could be faster."""
+    log, wall_s, cpu_s = FileLog(out), 0.0, 0.0
+    with gc_paused():
+        for topic in log.topics:
+            write = log.journal if topic == JOURNAL else log.derived
+            with (source / f"{topic}.jsonl").open("rb") as file:
+                events = list(map(decode_own, file))
+            watch = Stopwatch()
+            for event in events:
+                write(event)
+            digest = log.close() if topic == log.topics[-1] else ""
+            lap = watch.lap()
+            wall_s, cpu_s = wall_s + lap.wall_s, cpu_s + lap.cpu_s
+    return run._replace(time=Lap(wall_s=wall_s, cpu_s=cpu_s), log_sha256=digest)
 
 
 def _decisions(book: Book, frames: Sequence[Frame], out: Path, recorded: RecordedVerdicts) -> dict[str, Replay]:

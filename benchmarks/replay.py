@@ -29,6 +29,8 @@ PEERS_VENV = ROOT / ".venv-peers"
 
 RECORD = Path(__file__).with_name("recorded.json")
 """Last recorded ratios to NautilusTrader's bars per second of processor time, by setting."""
+RECORDED_BARS = 1_000_000
+"""Length of the market for those ratios. They grow with it, because NautilusTrader slows down with each order."""
 KEPT = 0.7
 """Share of a recorded ratio that must be reached; on a shared machine, such figures vary by a quarter."""
 MEMORY_MARGIN = 1.25
@@ -79,6 +81,8 @@ class Report(msgspec.Struct, frozen=True):
     run_recorded_cpu_s: float | None = None
     run_applied_s: float | None = None
     run_applied_cpu_s: float | None = None
+    run_log_s: float | None = None
+    run_log_cpu_s: float | None = None
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -207,6 +211,7 @@ QUORUM = Engine("Quorum", (sys.executable, "-m", "benchmarks.quorum_ema"))
 PLAIN_LOOP = Engine("plain loop", (sys.executable, "benchmarks/peers/plain_loop_ema.py"))
 LOADED, GUARDED, ASKED = "Quorum, from Parquet", "Quorum, guarded", "Quorum, guarded, models asked"
 RECORDED, APPLIED = "Quorum, guarded, verdicts recorded", "Quorum, guarded, recorded, decisions logged"
+LOG_ALONE = "its full log alone, without any agent"
 PEERS = {
     RATIO_TO: "nautilus_ema.py",
     "NautilusTrader (Rust)": "nautilus_rust_ema.py",
@@ -262,7 +267,7 @@ def _runs(engine: Engine, setting: Setting, report: Report) -> list[Run]:
     runs = [Run(engine.name, setting.name, report, has_own_trades)]
     recorded = (RECORDED, report.run_recorded_s, report.run_recorded_cpu_s)
     applied = (APPLIED, report.run_applied_s, report.run_applied_cpu_s)
-    for name, wall_s, cpu_s in (loaded, recorded, applied):
+    for name, wall_s, cpu_s in (loaded, (LOG_ALONE, report.run_log_s, report.run_log_cpu_s), recorded, applied):
         if wall_s and cpu_s:
             rates = {"bars_per_s": round(report.bars / wall_s), "bars_per_cpu_s": round(report.bars / cpu_s)}
             again = msgspec.structs.replace(report, run_s=wall_s, run_cpu_s=cpu_s, peak_rss_mb=None, **rates)
@@ -344,7 +349,9 @@ def _plans(arguments: argparse.Namespace, peers: Sequence[Engine]) -> list[Plan]
 
 def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="Compare the speed of Quorum's replay with other engines.")
-    parser.add_argument("--bars", type=int, default=1_000_000, metavar="N", help="length of the market for all engines")
+    parser.add_argument(
+        "--bars", type=int, default=RECORDED_BARS, metavar="N", help="length of the market for all engines"
+    )
     parser.add_argument(
         "--long-bars", type=int, default=10_000_000, metavar="N", help="length of a market only for Quorum; 0: none"
     )
@@ -363,6 +370,8 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         parser.error(f"--bars must be at least {slowest}, the slow average's period, not {arguments.bars}")
     if arguments.long_bars and arguments.long_bars <= arguments.bars:
         parser.error(f"--long-bars must be more than --bars, or 0, not {arguments.long_bars}")
+    if arguments.record and arguments.bars != RECORDED_BARS:
+        parser.error(f"--record needs --bars {RECORDED_BARS}")
     if arguments.repeat < 1:
         parser.error(f"--repeat must be at least 1, not {arguments.repeat}")
     if arguments.json and not arguments.json.absolute().parent.is_dir():
@@ -381,7 +390,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         runs, failed = all_runs(_plans(arguments, peers), arguments.repeat, Path(scratch))
     rows = rows_of(runs)
     ratios = {row.setting: row.ratio for row in rows if row.engine == QUORUM.name and row.ratio is not None}
-    broken = [*failed, *broken_promises(runs, msgspec.json.decode(RECORD.read_bytes(), type=dict[str, float]))]
+    recorded = msgspec.json.decode(RECORD.read_bytes(), type=dict[str, float])
+    broken = [*failed, *broken_promises(runs, recorded if arguments.bars == RECORDED_BARS else {})]
     if arguments.record:
         RECORD.write_bytes(msgspec.json.format(msgspec.json.encode(ratios)) + b"\n")
     if arguments.json:
@@ -391,6 +401,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     OUT.print(", ".join(f"{name} {value}" for name, value in machine.items()), highlight=False)
     if not ratios:
         NOTES.print(f"[bold yellow]Not checked: the ratio to {RATIO_TO}, which did not run.[/]")
+    elif arguments.bars != RECORDED_BARS:
+        NOTES.print(f"[bold yellow]Not checked: the recorded ratios, which are for {RECORDED_BARS:,} bars.[/]")
     for sentence in broken:
         NOTES.print(f"[bold red]{escape(sentence)}[/]")
     return 1 if broken else 0

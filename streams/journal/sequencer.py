@@ -2,8 +2,8 @@
 
 A book's time comes from its journal, so clock entries are written only when the inputs contain nothing older. After an
 outage, the missed records come first, each with the time at which it was observed. A `BacklogFound` precedes them,
-because no position may be opened on old prices. An input that is late by itself, because its sender is slow or has a
-wrong clock, is no backlog.
+because no position may be opened on old prices. Any other input that is late by itself, such as a slow operator's
+command, is no backlog.
 
 Each sequencer refuses invalid commands for its own books. All sequencers read the other inputs, so only one of them
 refuses those records: the sequencer of the first book that ever ran, which no later change affects.
@@ -22,10 +22,11 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested
+from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.streams.journal.clock import JournalClock
-from quorum.streams.journal.intake import MARKET, PUBLIC, Head, Intake, alert_about, head_of
+from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of
 from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sharing import Readers, Subscription
@@ -80,8 +81,6 @@ class Sequencer:
         """This partition's books, each with the time in ns from which it receives market data and texts."""
         self._backlog_until: dict[str, int] = {}
         """The field `until` of each book's last `BacklogFound`."""
-        self._piled_up: set[str] = set()
-        """Instruments whose prices in this turn are a backlog."""
         self._refuses_for_all = False
         """Whether this sequencer refuses records on behalf of all sequencers."""
         self._letters: list[RecordRefused] = []
@@ -214,7 +213,6 @@ class Sequencer:
         latest = NEVER if self._clock.is_ahead else self._latest()
         lines: list[bytes] = []
         before = dict(self._journal.seqs)
-        self._piled_up = _piled_up(records, now)
         for record in records:
             self._process(record, now, latest, lines)
         busy_books = len(self._journal.seqs.items() - before.items())
@@ -276,18 +274,18 @@ class Sequencer:
             self._append(event, books[0], now, lines)
 
     def _append(self, event: Event, book: str, now: int, lines: list[bytes]) -> None:
-        """Journal an event. Precede it with a `BacklogFound` if the book is behind."""
-        if now - self._journal.last.get(book, 0) > BEHIND_NS or event.key in self._piled_up:
-            self._append_backlog(event, book, now, lines)
+        """Journal an event. Precede it with a `BacklogFound` if the book is behind, or if it is an old price."""
+        is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
+        if is_old_price or now - self._journal.last.get(book, 0) > BEHIND_NS:
+            self._append_backlog(event, book, now, lines, is_old_price=is_old_price)
         lines.append(self._journal.entry(event, book))
 
-    def _append_backlog(self, event: Event, book: str, now: int, lines: list[bytes]) -> None:
+    def _append_backlog(self, event: Event, book: str, now: int, lines: list[bytes], *, is_old_price: bool) -> None:
         """Journal a `BacklogFound`, unless the last one covers the event or the event changes settings."""
         last, until = self._journal.last.get(book, 0), self._backlog_until.get(book, 0)
         at = max(last, event.observed_at)
         is_behind = now - (max(last, until) or event.observed_at) > BEHIND_NS
-        is_piled_up = event.key in self._piled_up and now - event.observed_at > BEHIND_NS
-        if at < until or not (is_behind or is_piled_up) or type(event) is BookChangeRequested:
+        if at < until or not (is_behind or is_old_price) or type(event) is BookChangeRequested:
             return
         until = self._backlog_until[book] = max(now, at + 1)
         since = last or event.observed_at  # it must not move the book's time
@@ -303,19 +301,3 @@ class Sequencer:
         self._meter.wrote(self._journal.seqs, self._letters)
         self._letters.clear()
         self._alerts.clear()
-
-
-def _piled_up(records: Sequence[Record], now: int) -> set[str]:
-    """Return the instruments of which more than `BEHIND_NS` worth of old prices arrive at once.
-
-    That happens if their partition was unreachable while the book's clock went on.
-    """
-    first_ms: dict[str, int] = {}
-    piled_up, behind_ms = set(), BEHIND_NS // NS_PER_MS
-    old_ms = now // NS_PER_MS - behind_ms
-    for record in records:
-        if record.timestamp_ms < old_ms and record.topic in MARKET:
-            key = head_of(record.value).key
-            if record.timestamp_ms - first_ms.setdefault(key, record.timestamp_ms) > behind_ms:
-                piled_up.add(key)
-    return piled_up

@@ -77,7 +77,7 @@ class Inputs:
         if self._world.now < self._next:
             return []
         self._next += 5 * NS_PER_S
-        return [self._world.price(self._world.delay_s)]
+        return [self._world.price(0)]
 
     def begin(self, start: str) -> None:
         pass
@@ -120,8 +120,6 @@ class World:
         self.refused: list[str] = []
         self.late: list[Record] = []
         """Records that arrive together, 5 s before the next run ends."""
-        self.delay_s = 0
-        """Age of the regular prices when they arrive."""
         self.seqs: dict[str, int] = {}
         self.last: dict[str, int] = {}
         self._numbers = count()
@@ -212,22 +210,16 @@ def test_a_wrong_clock_is_reported_as_a_reason_not_to_be_ready(world: World, off
 # Backlogs
 
 
-def test_a_slow_command_and_a_late_price_are_no_backlog(world: World) -> None:
+def test_a_slow_command_is_no_backlog(world: World) -> None:
     times: dict[str, Any] = {"occurred_at": world.now, "observed_at": world.now}
     asked = TradeRequested(id="slow", key=BOOK.name, operator="ann", instrument=BTC, target="flat", **times)
-    world.late = [Record("control", 0, 0, world.now // NS_PER_MS, encode(asked)), world.price(0)]
+    world.late = [Record("control", 0, 0, world.now // NS_PER_MS, encode(asked))]
     assert world.run(30).backlogs == 0
     assert "slow" in [entry.id for _, entry in world.entries]
 
 
-def test_a_feed_that_is_always_late_is_no_backlog(world: World) -> None:
-    world.delay_s = 20
-    span = world.run(60)
-    assert (span.prices, span.backlogs) == (12, 0)
-
-
 def test_prices_that_piled_up_while_the_clock_went_on_are_a_backlog(world: World) -> None:
-    world.late = [world.price(age_s) for age_s in (30, 20, 10)]
+    world.late = [world.price(age_s) for age_s in (30, 29)]
     first = decode_own(world.late[0].value or b"").id
     assert world.run(30).backlogs == 1
     entries = [entry for _, entry in world.entries]

@@ -72,5 +72,5 @@ def read_card(folder: Path) -> Card:
     if Path(card.file).name != card.file or not model.is_file():
         raise ArchiveError(f"{path}: names {card.file}, which is not a file in its folder; restore the file")
     if file_sha256(model) != card.sha256:
-        raise ArchiveError(f"{model}: has changed since it was trained; restore it, or train again")
+        raise ArchiveError(f"{model}: has changed since it was trained; restore it from a copy, or train again")
     return card

@@ -1,14 +1,18 @@
-"""Keeps trained models as versions that never change. A version is a read-only folder, named after its digest."""
+"""Keeps trained models as versions that never change. A version is a read-only folder, named after its card's digest.
+
+The card contains the digest of the weights, so the name covers both.
+"""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
+from shutil import copyfile
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from quorum.connectors.files.code import copy_verified
-from quorum.learning.card import CARD, Card, read_card, write_card
+from quorum.learning.card import CARD, Card, file_sha256, read_card
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import ArchiveError
 
@@ -49,14 +53,14 @@ def register(registry: Path, trained: Path, family: str) -> Version:
         raise ArchiveError(f"{trained}: serves {card.file}, but only a GGUF file can vote")
     if EVALUATED not in card.metrics:
         raise ArchiveError(f"{trained}: has not been evaluated; run `quorum train evaluate` first")
-    folder = registry / f"{family}-{card.sha256[:DIGITS]}"
+    folder = registry / f"{family}-{file_sha256(trained / CARD)[:DIGITS]}"
     if not folder.exists():
         registry.mkdir(parents=True, exist_ok=True)
         with TemporaryDirectory(prefix=".", dir=registry) as aside:
             new, source = Path(aside, folder.name), trained / card.file
             new.mkdir()
             copy_verified(Weights(path=str(source), sha256=card.sha256), source, new / card.file)
-            write_card(new, card)
+            copyfile(trained / CARD, new / CARD)
             for file in new.iterdir():
                 file.chmod(READ_ONLY)
             new.rename(folder)
@@ -68,10 +72,10 @@ def version(registry: Path, name: str) -> Version:
     known = names(registry)
     if name not in known:
         raise ArchiveError(f"{registry}: has no version {name!r}; it has {', '.join(known) or 'none'}")
-    card = read_card(registry / name)
-    if not name.endswith(f"-{card.sha256[:DIGITS]}"):
-        raise ArchiveError(f"{registry / name}: contains another model, {card.sha256[:DIGITS]}; restore the folder")
-    return Version(registry / name, card)
+    folder = registry / name
+    if not name.endswith(f"-{file_sha256(folder / CARD)[:DIGITS]}"):
+        raise ArchiveError(f"{folder / CARD}: has changed; delete the folder and register the model again")
+    return Version(folder, read_card(folder))
 
 
 def names(registry: Path) -> list[str]:

@@ -146,8 +146,9 @@ class Run:
 
         if settings.speed is not None:
             engine.pacer = WallPacer(settings.speed, show)
+        inputs = archived_inputs(source)
         try:
-            for frame in engine.run(self._frames(), archived_inputs(source)):
+            for frame in engine.run(self._frames(), inputs):
                 if settings.log != "none":
                     prices.process(frame, engine.rows)
                 show()
@@ -155,6 +156,7 @@ class Run:
             log.derived(failure_of(self.book.name, error, engine.now))
             raise
         finally:
+            inputs.close()
             log_sha256 = log.close()
         if isinstance(log, NoLog):
             summary = self._unlogged(engine, gateway, log, watch, self._timing(engine, began))

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, State
 from quorum.agents.features import Features
-from quorum.agents.rollout.record import MAX_MISSED_IN_A_ROW, TrackRecord, accuracy_of, deterioration, objection
+from quorum.agents.rollout.record import TrackRecord, accuracy_of, deterioration, objection, silence
 from quorum.agents.rollout.rounds import Question, Round
-from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.lifecycle import BookChanged
@@ -167,11 +167,15 @@ class Rollout(Agent[RolloutState]):
         return ()
 
     def on_verdict_given(self, event: VerdictGiven) -> Iterable[Event]:
-        """Record the answer of a candidate or an incumbent, as the vote would count it."""
+        """Record the answer of a candidate or an incumbent, as the vote would count it.
+
+        An answer at a stale price counts as HOLD: nobody could trade it, and the model may know the present price.
+        """
         for name, trial in self.state.trials.items():
             asked = next((each for each in reversed(trial.rounds) if event.question in each.questions), None)
             if asked and event.model in (name, asked.incumbent):
-                asked.note(event, self._counted_as(event), self._price)
+                is_stale = self._is_stale(asked.questions[event.question].instrument, event.observed_at)
+                asked.note(event, "HOLD" if is_stale else self._counted_as(event), self._price)
         self._reset_due()
         return ()
 
@@ -200,10 +204,8 @@ class Rollout(Agent[RolloutState]):
         if trial.stage in VOTING and (worse := deterioration(record, self._settings)):
             yield from self._demote(cause, name, "shadow", worse)
             trial.record = TrackRecord()  # its good past says nothing about what it has become
-        elif trial.stage in VOTING and record.missed_in_a_row >= MAX_MISSED_IN_A_ROW:
-            yield from self._demote(
-                cause, name, "shadow", f"it gave no answer in the last {MAX_MISSED_IN_A_ROW} rounds"
-            )
+        elif trial.stage in VOTING and (silent := silence(record)):
+            yield from self._demote(cause, name, "shadow", silent)
         elif standing.high < self._settings.min_accuracy:
             bar = f"{self._settings.min_accuracy:.1%}"
             yield from self._demote(cause, name, "stopped", f"{accuracy_of(standing)} is clearly below {bar}")
@@ -225,6 +227,10 @@ class Rollout(Agent[RolloutState]):
     def _price(self, instrument: str) -> float:
         price: float = self._features.state.rows.item(self.index_of[instrument], f.PRICE)
         return price
+
+    def _is_stale(self, instrument: str, now: int) -> bool:
+        priced_at: int = self._features.state.seen.item(self.index_of[instrument], f.SEEN_OCCURRED_AT)
+        return now - priced_at > self.book.risk.max_price_age_s * NS_PER_S
 
     def _reset_due(self) -> None:
         self.state.due = min([each.rounds[0].due for each in self.state.trials.values() if each.rounds], default=NEVER)

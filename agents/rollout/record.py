@@ -17,6 +17,9 @@ MIXING = 10.0
 """Makes the interval narrowest, compared with a fixed sample's, at about 300 outcomes."""
 MAX_MISSED_PCT = 5
 MAX_MISSED_IN_A_ROW = 3
+MISS_COST = 10
+"""Answered rounds that make up for a missed one."""
+MAX_ABSENCE = 10 * MISS_COST
 
 
 def margin_of(outcomes: float) -> float:
@@ -40,7 +43,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class TrackRecord(msgspec.Struct, kw_only=True):
-    """Sums over rounds. A round counts once, however many instruments it covers, because they move together."""
+    """Sums over rounds. A round's questions share its weight equally, because instruments move together."""
 
     outcomes: float = 0.0
     hits: float = 0.0
@@ -52,33 +55,36 @@ class TrackRecord(msgspec.Struct, kw_only=True):
     rounds: int = 0
     missed: int = 0
     missed_in_a_row: int = 0
+    absence: int = 0
+    """Answered rounds that it needs to make up for its recent misses."""
 
     def add(self, results: Sequence[Outcome], weight: float) -> float:
         """Count a round's results. Return the outcomes added: none unless the candidate took a side on a move."""
         called = [each for each in results if each.side and each.move]
-        if not called:
-            return 0.0
-        gain = sum([each.side * each.move for each in called], WHOLE) / len(called)
-        self.outcomes += weight
-        self.hits += weight * (1 + gain) / 2
-        self.drawdown = max(0.0, self.drawdown - weight * gain)
+        share = weight / len(results)
+        gain = share * sum([each.side * each.move for each in called], WHOLE)
+        added = share * len(called)
+        self.outcomes += added
+        self.hits += (added + gain) / 2
+        self.drawdown = max(0.0, self.drawdown - gain)
         for each in called:
-            self.drift[each.instrument] = self.drift.get(each.instrument, 0.0) + weight * each.move / len(called)
-        return weight
+            self.drift[each.instrument] = self.drift.get(each.instrument, 0.0) + share * each.move
+        return added
 
     def compare(self, results: Sequence[Outcome], weight: float) -> None:
         """Count how the candidate did against the incumbent in a round."""
-        gains = [(each.side * each.move, each.incumbent_gain) for each in results]
-        if leads := [own - other for own, other in gains if own or other]:
-            lead = weight * sum(leads, WHOLE) / (2 * len(leads))
-            self.lead += lead
-            self.lag = max(0.0, self.lag - lead)
+        lead = (
+            weight * sum([each.side * each.move - each.incumbent_gain for each in results], WHOLE) / (2 * len(results))
+        )
+        self.lead += lead
+        self.lag = max(0.0, self.lag - lead)
 
     def attend(self, *, has_answered: bool) -> None:
         """Count a round in which either model answered. An outage that silences both is not the candidate's fault."""
         self.rounds += 1
         self.missed += not has_answered
         self.missed_in_a_row = 0 if has_answered else self.missed_in_a_row + 1
+        self.absence = max(0, self.absence - 1) if has_answered else min(MAX_ABSENCE, self.absence + MISS_COST)
 
     def standing(self) -> Standing:
         """Return the record as events show it."""
@@ -117,6 +123,7 @@ def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> 
             f"it is {max(now.drawdown, now.lag):.1f} outcomes below its best, over half of rollout.max_drawdown",
         ),
         (100 * now.missed > MAX_MISSED_PCT * now.rounds, f"it gave no answer in {now.missed} of {now.rounds} rounds"),
+        (2 * record.absence > MAX_ABSENCE, "it has missed too many of the recent rounds"),
         (record.missed_in_a_row > 0, "it gave no answer in the last round"),
     )
     return next((reason for is_broken, reason in rules if is_broken), "")
@@ -129,6 +136,13 @@ def deterioration(record: TrackRecord, settings: RolloutSettings) -> str:
     if record.lag >= settings.max_drawdown:
         return f"since its best, it has lost {record.lag:.0f} outcomes to the incumbent"
     return ""
+
+
+def silence(record: TrackRecord) -> str:
+    """Return how a candidate has answered too seldom to vote, or an empty string."""
+    if record.missed_in_a_row >= MAX_MISSED_IN_A_ROW:
+        return f"it gave no answer in the last {MAX_MISSED_IN_A_ROW} rounds"
+    return "it gave no answer in too many of the recent rounds" if record.absence >= MAX_ABSENCE else ""
 
 
 def accuracy_of(standing: Standing) -> str:

@@ -87,9 +87,22 @@ def load_files(data: dict[str, Any], path: Path) -> dict[str, Any]:
     for name, model in models.items() if isinstance(models, dict) else ():
         if isinstance(model, dict) and model.get("code") is not None:
             model["code"] = _code_of(model["code"], path, f"models.{name}.code")
-        if isinstance(model, dict) and isinstance(model.get("weights"), str):
-            model["weights"] = read_weights(path.parent / model["weights"])
+        if isinstance(model, dict) and model.get("weights") is not None:
+            model["weights"] = _weights_of(model["weights"], path, f"models.{name}.weights")
     return data
+
+
+def _weights_of(named: object, path: Path, setting: str) -> object:
+    """Return the file that a book names by its path, or by a relative path and the digest that it must have."""
+    match named:
+        case str():
+            return read_weights(path.parent / named)
+        case {"path": str(file), "sha256": pinned} if not Path(file).is_absolute():
+            found = read_weights(path.parent / file)
+            if found.sha256 != pinned:
+                raise BookError(f"{path}: {setting}: {file} has another digest than sha256 says; restore the file")
+            return found
+    return named
 
 
 def _rule_named(name: object, path: Path) -> Code:

@@ -27,7 +27,8 @@ def add_candidate(path: Path, version: Version, seat: str) -> None:
     yaml.preserve_quotes, yaml.width = True, 120
     yaml.indent(sequence=4, offset=2)
     settings = yaml.load(path.read_text())
-    settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": relpath(version.file, path.parent)}
+    weights = {"path": relpath(version.file, path.parent), "sha256": version.card.sha256}
+    settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": weights}
     settings.setdefault("rollout", {}).setdefault("candidates", []).append({"model": version.name, "replaces": seat})
     yaml.dump(settings, text)
     with atomic_write(path) as part:

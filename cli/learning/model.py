@@ -118,6 +118,8 @@ def status(
     from quorum.cli.lessons.sources import is_path
     from quorum.cli.output import print_json
 
+    if not is_path(book) and Path(book).is_dir():
+        sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
     found = _of_run(Path(book)) if is_path(book) else _of_live(book)
     if not found:
         raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/rollout.md)")

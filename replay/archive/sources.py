@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cached_property
 from hashlib import file_digest, sha256
@@ -248,9 +248,12 @@ def _groups(sequence: Iterable[SourceFile]) -> Iterator[list[SourceFile]]:
         yield group
 
 
-def archived_inputs(source: Archive) -> Iterator[Event]:
-    """Merge an archive's texts, commands and funding rates in journal order."""
-    return heapq.merge(
+def archived_inputs(source: Archive) -> Generator[Event]:
+    """Merge an archive's texts, commands and funding rates in journal order.
+
+    Close it after a replay, which ends with the prices: the garbage collector may print an error when it does that.
+    """
+    yield from heapq.merge(
         source.control(),
         source.texts(),
         source.funding(),

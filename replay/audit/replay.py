@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from io import SEEK_END
 from itertools import islice
 from pathlib import Path
@@ -81,7 +81,8 @@ class Repeated:
         ended_early = False
         try:
             try:
-                self._repeat()
+                with closing(archived_inputs(self._source)) as texts:
+                    self._repeat(texts)
             except QuorumError:
                 self._log.settle()  # events rebuilt before the error may already differ
                 raise
@@ -102,8 +103,8 @@ class Repeated:
         made = () if self._stated is None else self._check_figures(self._stated, log_sha256)
         return self._found(made, ended_early=ended_early)
 
-    def _repeat(self) -> None:
-        engine, texts = self._engine, archived_inputs(self._source)
+    def _repeat(self, texts: Iterator[Event]) -> None:
+        engine = self._engine
         inputs = texts if self._stated is None else islice(texts, self._count(*ARCHIVED))
         engine.stop = self._was_stopped and not self._rows
         end = 0

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
@@ -98,9 +99,10 @@ def missing(
     if span.warm_from_ns is not None:
         Past(span.archive, wants, span.warm_from_ns, span.start_ns).warm(desk, predictor)
     engine = Engine(desk, SimulatedExchange(wants), collector, NoLog(), predictor=predictor)
-    for _ in engine.run(source.frames(), archived_inputs(source)):
-        on_progress(Progress(*source.span, engine.now, engine.seq))
-        engine.stop = stopping.is_set()
+    with closing(archived_inputs(source)) as inputs:
+        for _ in engine.run(source.frames(), inputs):
+            on_progress(Progress(*source.span, engine.now, engine.seq))
+            engine.stop = stopping.is_set()
     return list(collector.missing.values())
 
 

@@ -15,9 +15,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Stage, Standing
 from quorum.schemas.topics import TOPIC_OF
 
-WIDTH, HEIGHT = 600, 150
-LOWEST, HIGHEST = 0.25, 0.75
-"""Range of accuracy that the chart shows."""
+WIDTH, HEIGHT = 600, 200
 
 
 class Status(msgspec.Struct, kw_only=True):
@@ -87,6 +85,7 @@ def rollout_section(run: RunDir, book: Book) -> list[dict[str, Any]]:
 
 def _chart(history: History, book: Book) -> dict[str, Any]:
     first, last = history.scores[0].observed_at, history.scores[-1].observed_at
+    least = book.rollout.min_accuracy
     shown = [*history.scores[:: 1 + len(history.scores) // WIDTH], history.scores[-1]]
 
     def x_of(at: int) -> int:
@@ -98,7 +97,7 @@ def _chart(history: History, book: Book) -> dict[str, Any]:
     return {
         "band": " ".join([*points("low"), *reversed(points("high"))]),
         "accuracy": " ".join(points("accuracy")),
-        "bar": _y_of(book.rollout.min_accuracy),
+        "bar": " ".join(f"{x_of(each.observed_at)},{_y_of(max(least, each.standing.one_sided))}" for each in shown),
         "changes": [(x_of(each.observed_at), each.stage) for each in history.status.changes],
         "first": first,
         "last": last,
@@ -106,4 +105,4 @@ def _chart(history: History, book: Book) -> dict[str, Any]:
 
 
 def _y_of(accuracy: float) -> int:
-    return round(HEIGHT * (HIGHEST - min(max(accuracy, LOWEST), HIGHEST)) / (HIGHEST - LOWEST))
+    return round(HEIGHT * (1 - accuracy))

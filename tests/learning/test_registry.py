@@ -50,7 +50,6 @@ def registered(folder: Path) -> str:
 def test_a_version_outlives_its_training_folder_and_is_never_replaced() -> None:
     folder = trained("a")
     first = registered(folder)
-    write_card(folder, replace(read_card(folder), seed=8))
     assert registered(folder) == first
     second = registered(trained("b", b"GGUF two"))
     (folder / "model.gguf").write_bytes(b"GGUF three")
@@ -67,7 +66,13 @@ def test_a_changed_version_is_refused_even_with_a_matching_card() -> None:
     (other / "model.gguf").replace(Path("registry", name, "model.gguf"))
     assert "has changed since it was trained" in refusal("model", "show", name)
     (other / "card.json").replace(Path("registry", name, "card.json"))
-    assert "contains another model" in refusal("model", "show", name)
+    assert "card.json: has changed" in refusal("model", "show", name)
+
+
+def test_a_changed_metric_is_refused() -> None:
+    folder = Path("registry", registered(trained("a")))
+    write_card(folder, replace(read_card(folder), metrics={"macro_f1": Metric(0.9, 0.85, 0.95, 300)}))
+    assert "card.json: has changed" in refusal("model", "show", folder.name)
 
 
 def test_only_an_evaluated_model_with_a_plain_name_is_registered() -> None:
@@ -88,10 +93,13 @@ def test_accepting_adds_a_candidate_and_changes_nothing_else() -> None:
     assert quorum("model", "accept", name, path, "--replaces", "vader").code == 0
     after = load_book(path)
     assert after.rollout.candidates == (Candidate(model=name, replaces="vader"),)
-    assert str(after.models[name].weights) == f"model.gguf ({name[-8:]})"
+    assert str(after.models[name].weights) == f"model.gguf ({read_card(Path('a')).sha256[:8]})"
     assert replace(after, rollout=before.rollout, models=before.models) == before
     assert path.read_text().count("#") == text.count("#")
     assert "already" in refusal("model", "accept", name, path, "--replaces", "vader")
+
+    (trained("b", b"GGUF two") / "model.gguf").replace(Path("registry", name, "model.gguf"))
+    assert "has another digest" in refusal("replay", path, "--out", "run")
 
 
 def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:

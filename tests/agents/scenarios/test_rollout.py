@@ -251,6 +251,29 @@ def test_a_lead_does_not_survive_a_new_version_of_the_incumbent() -> None:
     assert "it has 0 of the 30 outcomes" in only(AlertRaised, session.promote()).text
 
 
+def test_a_call_weighs_the_same_however_many_others_the_candidate_makes() -> None:
+    record, right_call = TrackRecord(), Outcome(BTC, side=1, move=1, incumbent_gain=0)
+    record.add([right_call, replace(right_call, instrument=ETH, side=0)], 1)
+    record.add([replace(right_call, side=-1), replace(right_call, instrument=ETH, side=-1)], 1)
+    assert record.standing().accuracy == pytest.approx(1 / 3)
+
+
+@pytest.mark.parametrize(("age_min", "outcomes"), [(5, 1), (6, 0)])
+def test_an_answer_at_a_stale_price_is_no_outcome(age_min: int, outcomes: int) -> None:
+    session = Session(book_of())
+    session.send(bar(0, 100.0))
+    for request in all_of(VerdictRequested, session.send(clock(age_min))):
+        session.send(verdict(request, "BUY", age_min))
+    session.send(bar(2 * STEP, 101.0))
+    assert only(CandidateScored, session.send(clock(2 * STEP))).standing.outcomes == outcomes
+
+
+def test_a_candidate_that_misses_most_rounds_but_never_three_loses_its_vote() -> None:
+    session = with_full_vote()
+    events = session.play(18, new=lambda step: None if step % 3 else right(step))
+    assert "too many of the recent rounds" in only(ModelStageChanged, events).reason
+
+
 def test_a_late_answer_is_a_missed_one() -> None:
     session = Session(book_of())
     for request in session.ask():

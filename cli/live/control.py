@@ -279,7 +279,7 @@ def _open(book: str, begins: str) -> str:
     from quorum.streams.ops.bookview import BookView
     from quorum.streams.ops.overview import Watcher
 
-    with Watcher(cluster(), {"risk-decisions": 2_000, "control": 2_000}) as watcher:
+    with Watcher(cluster(), {"risk-decisions": 2_000}) as watcher:
         view = watcher.overview.books.get(book) or BookView(book=book)
     waiting = view.waiting(time.time_ns())
     if begins:
@@ -304,11 +304,8 @@ def chosen(waiting: list[str], begins: str, book: str, what: str = "open confirm
 
 def described(asked: ConfirmationRequested, now: int) -> str:
     """Return one line that describes a waiting trade and when it lapses."""
+    from quorum.streams.ops.bookview import trade_of
+
     left_s = max(0, asked.expires_at - now) // 1_000_000_000
-    trade = f"{asked.side} {asked.quantity:f} {asked.instrument}"
-    if asked.request:
-        closes = f", closes {asked.closes:f}" if asked.closes else ""
-        trade += f" (request {asked.request} to be {asked.target}{closes})"
-    if asked.breaker:
-        trade += f" (the {asked.breaker} breaker is open)"
-    return f"{asked.id}  {trade}, notional {asked.notional:,f}, lapses in {left_s} s"
+    request = f" (request {asked.request})" if asked.request else ""
+    return f"{asked.id}  {trade_of(asked)}, lapses in {left_s} s{request}"

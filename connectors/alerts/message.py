@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 from typing import NamedTuple
+from unicodedata import category, normalize
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 
-MAX_TEXT_CHARS = 700
-"""Leaves room for a link within Discord's 2,000 characters. The topic `alerts` has the full text."""
+MAX_TEXT_CHARS = 550
+"""Fits Slack's 3,000 characters even if each becomes `&amp;`. The topic `alerts` has the full text."""
 REPEAT = "Sent again: an earlier attempt may have reached you."
 KINDS: dict[NoticeKind, tuple[str, str]] = {
     "loss": ("a loss limit is reached", "runbook/loss"),
@@ -32,7 +33,7 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
 """Headline of each kind of alert, and the page in docs/ that says what to do."""
 _DEFUSED = (
     (re.compile(r"(?<=\w):(?=/|\\)|(?<=\bmailto):|(?<=\btel):", re.IGNORECASE), "[:]"),
-    (re.compile(r"(?<=[\w-])[.\u3002\uff0e\uff61](?=[^\W\d_]{2})(?!yaml\b(?![.-]\w))"), "[.]"),
+    (re.compile(r"(?<=\S)[.\u3002](?=[^\W\d_]{2})(?!yaml\b(?![.-]\w))"), "[.]"),
     (re.compile(r"(?<=\d)[.](?=\d+[.]\d+[.]\d)"), "[.]"),
     (re.compile(r"(?<![A-Za-z0-9])@(?=[\w&!])|@(?=everyone|here|channel)"), "[@]"),
 )
@@ -72,7 +73,8 @@ def message_of(notice: NoticeQueued, now: int, link: str = "", *, is_repeat: boo
 
 def defused(text: str) -> str:
     """Return a text on one line, without invisible characters, and with nothing that becomes a link or a mention."""
-    line = "".join(each for each in " ".join(text.split()) if each.isprintable())
+    words = normalize("NFKC", text).split()  # as a browser does with a host name
+    line = "".join(each for each in " ".join(words) if each.isprintable() and category(each) != "Mn")
     for pattern, replacement in _DEFUSED:
         line = pattern.sub(replacement, line)
     return line if len(line) <= MAX_TEXT_CHARS else f"{line[: MAX_TEXT_CHARS - 1]}…"

@@ -190,6 +190,7 @@ def load_routes(path: Path) -> Routes:
         raise QuorumError(f"{path}: cannot be read: {error.strerror or error}") from None
     except (UnfitFileError, msgspec.ValidationError) as error:
         reason = re.sub(r"Expected `str` matching regex '\^QUORUM_ALERT_\S+", _NOT_A_VARIABLE, str(error))
+        reason = re.sub(r"(unknown field) `(?![a-z_]{1,20}`)[^`]*`", r"\1 that may be a secret", reason)
         raise QuorumError(f"{path}: {reason.replace('`$.', '`')}; see docs/alerts.md") from None
 
 

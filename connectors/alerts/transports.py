@@ -59,6 +59,8 @@ def request(url: str, body: bytes | None = None, headers: Mapping[str, str] | No
         raise DeliveryError(f"the server answered with status {error.code}", wait_s) from None
     except (OSError, HTTPException) as error:
         raise _broken(error.reason if isinstance(error, URLError) else error) from None
+    except ValueError:
+        raise DeliveryError("the address is not valid") from None
 
 
 class MailServer:

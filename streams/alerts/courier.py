@@ -24,6 +24,8 @@ from quorum.streams.monitoring.metrics import REGISTRY
 
 IDLE_S = 0.25
 LONGEST_PAUSE_S = 60
+LONGEST_RETRY_AFTER_S = 300
+"""A service that asks for a longer pause is tried again after this, because critical alerts may be waiting."""
 END_S = 15.0
 """Seconds to wait for sends that are under way, so that a clean stop repeats nothing."""
 ATTEMPTS = Total("quorum_alert_deliveries", "Attempts to deliver an alert.", ["channel", "outcome"], registry=REGISTRY)
@@ -97,7 +99,8 @@ class Courier:
     def _failed(self, notice: NoticeQueued, error: DeliveryError) -> None:
         self._failures[notice.id] += 1
         self.failure, self._pause_s = str(error), min(2 * self._pause_s or 1.0, LONGEST_PAUSE_S)
-        self._resume_at = self._clock() + int(max(self._pause_s, error.retry_after_s) * NS_PER_S)
+        wait_s = max(self._pause_s, min(error.retry_after_s, LONGEST_RETRY_AFTER_S))
+        self._resume_at = self._clock() + int(wait_s * NS_PER_S)
         ATTEMPTS.labels(self.name, "failed").inc()
         log.warning(
             "alert not delivered; retrying", extra={"channel": self.name, "event": notice.id, "error": str(error)}

@@ -11,6 +11,7 @@ from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTrippe
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.streams.alerts.outbox import Outbox, notice_of
+from quorum.streams.ops.bookview import trade_of
 
 MAX_ANSWERS = 256
 """Number of an agent's answers to one event that are searched for an alert. A later one has the kind `other`."""
@@ -75,13 +76,6 @@ def _notice(event: Event) -> NoticeQueued | None:
         case ConfirmationRequested():
             return _about(event, "confirmation", "warning", trade_of(event), expires_at=event.expires_at)
     return None
-
-
-def trade_of(asked: ConfirmationRequested) -> str:
-    """Return what a person is asked to confirm."""
-    closes = f", closes {asked.closes:f}" if asked.closes else ""
-    breaker = f"; the {asked.breaker} breaker is open" if asked.breaker else ""
-    return f"{asked.side} {asked.quantity:f} {asked.instrument}, notional {asked.notional:,f}{closes}{breaker}"
 
 
 def _about(event: Event, kind: NoticeKind, severity: Severity, text: str, **fields: Any) -> NoticeQueued:  # noqa: ANN401

@@ -1,8 +1,7 @@
 """Links that confirm or decline one waiting trade, and the page behind them.
 
 A link is signed, names one confirmation of one book, and expires with it. Opening it changes nothing, because chat apps
-open links by themselves; only the page's buttons do. All answers to a trade have the same command id, which the journal
-accepts once.
+open links by themselves; only the page's buttons do. The book acts on the first answer that it accepts.
 """
 
 from __future__ import annotations
@@ -10,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import hmac
 import html
+import secrets
 import threading
 import time
 from base64 import urlsafe_b64encode
-from itertools import chain, islice
+from itertools import chain
 from logging import getLogger
 from typing import NamedTuple
 from urllib.parse import parse_qs
@@ -30,10 +30,10 @@ from quorum.schemas.events.control import TradeConfirmed, TradeDeclined
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.alerts.events import trade_of
 from quorum.streams.kafka.reading import newest_first, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.ops.commands import MAX_ANSWER_BLOCKS, command
+from quorum.streams.ops.bookview import trade_of
+from quorum.streams.ops.commands import command
 from quorum.streams.ops.overview import Overview
 
 MIN_SECRET_CHARS = 32
@@ -123,11 +123,13 @@ class Links:
 
     def _waiting(self, grant: Grant) -> ConfirmationRequested | None:
         """Return the trade if it still waits."""
-        overview = Overview()
-        blocks = list(islice(newest_first(self._kafka, _DECISIONS, partition_of(grant.book)), MAX_ANSWER_BLOCKS))
-        for message in chain.from_iterable(reversed(blocks)):
-            if event := read_own(message.value(), Event):
-                overview.apply(event)
+        overview, blocks = Overview(), list[list[Event]]()
+        for block in newest_first(self._kafka, _DECISIONS, partition_of(grant.book)):
+            blocks.append([event for message in block if (event := read_own(message.value(), Event))])
+            if any(event.id == grant.confirmation for event in blocks[-1]):
+                break
+        for event in chain.from_iterable(reversed(blocks)):
+            overview.apply(event)
         view = overview.books.get(grant.book)
         return view.confirmations.get(grant.confirmation) if view else None
 
@@ -144,7 +146,7 @@ class Links:
                 return _settled()
             now = time.time_ns()
             event = _ANSWERS[answer](
-                id=f"link/{grant.confirmation}",
+                id=f"link/{secrets.token_hex(8)}",
                 key=grant.book,
                 occurred_at=now,
                 observed_at=now,
@@ -156,8 +158,10 @@ class Links:
         log.info("trade answered", extra={"book": grant.book, "answer": answer, "status": outcome.status})
         if outcome.status == "done":
             return _response(200, "Confirmed" if answer == "confirm" else "Declined", outcome.sentence(event, WAIT_S))
-        status, title = (409, "Refused") if outcome.status == "refused" else (202, "Sent, but not yet in effect")
-        return _response(status, title, outcome.sentence(event, WAIT_S))
+        if outcome.status == "refused":
+            return _response(409, "Refused", outcome.sentence(event, WAIT_S))
+        text = f"{outcome.sentence(event, WAIT_S)}. Only the first answer counts, so a later one cannot take it back."
+        return _response(202, "Sent, but not yet in effect", text)
 
 
 def _settled() -> web.Response:

@@ -193,3 +193,14 @@ class BookView(msgspec.Struct, kw_only=True):
 def day_of(at: int) -> int:
     """Return the day number of a mark made at `at`. The mark that is due at midnight belongs to the day that ends."""
     return (at - AT_MIDNIGHT_NS) // NS_PER_DAY
+
+
+def trade_of(asked: ConfirmationRequested) -> str:
+    """Return what a person is asked to confirm, with every order that it would send."""
+    trade = f"{asked.side} {asked.quantity:f} {asked.instrument}"
+    if asked.target:
+        trade += f" to be {asked.target}"
+    if asked.closes and asked.target != "flat":
+        trade = f"close the position of {asked.closes:f}, then {trade}"
+    breaker = f"; the {asked.breaker} breaker is open" if asked.breaker else ""
+    return f"{trade}, notional {asked.notional:,f}{breaker}"

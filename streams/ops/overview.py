@@ -25,8 +25,6 @@ from quorum.schemas.events.control import (
     KillSwitchPulled,
     TextAccepted,
     TextRejected,
-    TradeConfirmed,
-    TradeDeclined,
 )
 from quorum.schemas.events.decisions import (
     BreakerReset,
@@ -207,12 +205,8 @@ class Overview:
         if event.id not in self._closed:
             view.confirmations[event.id] = event
 
-    def on_trade_answered(self, view: BookView, event: TradeConfirmed | TradeDeclined) -> None:
-        self._closed.add(event.confirmation)
-        view.confirmations.pop(event.confirmation, None)
-
     def on_trade_decided(self, view: BookView, event: TradeApproved | TradeRejected) -> None:
-        """Remove the confirmations of a decided proposal, because they need no answer any more."""
+        """Remove the confirmations of a decided proposal. An answer alone removes none: the book may refuse it."""
         for each in [each for each in view.confirmations.values() if each.proposal == event.proposal]:
             self._closed.add(each.id)
             del view.confirmations[each.id]
@@ -248,8 +242,6 @@ _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
     OrderRequested: Overview.on_order_requested,
     **dict.fromkeys(get_args(OrderAnswer), Overview.on_order_answered),
     ConfirmationRequested: Overview.on_confirmation_requested,
-    TradeConfirmed: Overview.on_trade_answered,
-    TradeDeclined: Overview.on_trade_answered,
     TradeApproved: Overview.on_trade_decided,
     TradeRejected: Overview.on_trade_decided,
     NewsFlagged: Overview.on_news_flagged,

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from quorum.cli.live import letters
 from quorum.cli.live.control import chosen, described, envelope, send
@@ -56,6 +57,10 @@ def test_an_open_confirmation_shows_side_size_notional_and_expiry() -> None:
     )
     assert isinstance(asked, ConfirmationRequested)
     assert described(asked, at(0)) == f"c1  sell 0.50 {BTC}, notional 21,000.5, lapses in 60 s"
+    manual = replace(asked, request="r1", closes=asked.quantity)
+    assert f"c1  sell 0.50 {BTC} to be flat, " in described(replace(manual, target="flat"), at(0))
+    reversal = described(replace(manual, target="short"), at(0))
+    assert f"close the position of 0.50, then sell 0.50 {BTC} to be short" in reversal
 
 
 def test_the_kill_switch_requires_yes_without_a_terminal() -> None:

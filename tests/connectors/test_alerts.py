@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import json
 from base64 import b64encode
 from collections.abc import Iterator
@@ -71,7 +72,8 @@ def write(path: Path, **settings: Any) -> Path:
         ("@everyone x@here @\u200bann <@&1>", "[@]everyone x[@]here [@]ann <[@]&1>"),
         ("a\nConfirm or decline: b\x1b[2J", "a Confirm or decline: b[2J"),
         ("buy 0.5 BTC/USD@binance at 1,200.25; see BOOK.yaml. Then go", ""),
-        ("x" * 701, "x" * 699 + "…"),
+        ("a\ufe0f.com a.c\u034fom a.ⓒⓞⓜ i❤.ws", "a[.]com a[.]com a[.]com i❤[.]ws"),
+        ("x" * 551, "x" * 549 + "…"),
     ],
 )
 def test_text_loses_its_links_and_mentions(text: str, shown: str) -> None:
@@ -82,6 +84,17 @@ def test_a_trade_that_has_lapsed_gets_no_link() -> None:
     late = message_of(NOTICE, NOTICE.expires_at, LINK)
     assert (late.title, late.link) == ("[warning] btc: a trade waited for you", "")
     assert "It lapsed at 2023-11-14 22:14:20 UTC" in late.body
+
+
+def test_the_longest_text_fits_a_section_of_slack() -> None:
+    longest = message_of(msgspec.structs.replace(NOTICE, text="&" * 1_000), NOTICE.expires_at, is_repeat=True)
+    assert len(html.escape(longest.body)) <= 3_000
+
+
+def test_a_secret_in_place_of_a_setting_is_not_repeated(tmp_path: Path) -> None:
+    (tmp_path / "alerts.yaml").write_text("xoxb-123-s3cret: 1")
+    with pytest.raises(QuorumError, match="unknown field that may be a secret; see"):
+        load_routes(tmp_path / "alerts.yaml")
 
 
 def test_the_manual_explains_every_kind() -> None:

@@ -177,7 +177,7 @@ def test_a_trade_is_confirmed_once_through_its_link(
         assert http.bodies("/b")[0]["link"] == ""
 
         status, page = visit(link)
-        assert (status, f" {BTC}, notional" in page) == (200, True)
+        assert (status, f" {BTC} to be long, notional" in page) == (200, True)
         assert visit(f"{link}&answer=confirm")[0] == 200
         assert visit(link.replace("?t=btc.", "?t=eth."), "confirm")[0] == 404
         assert visit(link, "resume")[0] == 400

@@ -17,7 +17,6 @@ from quorum.schemas.events.control import (
     TextAccepted,
     TextRejected,
     TradeConfirmed,
-    TradeDeclined,
 )
 from quorum.schemas.events.decisions import (
     BreakerReset,
@@ -196,8 +195,6 @@ ASKED = event(ConfirmationRequested, 5, id="c1", proposal="p1", expires_at=at(10
 @pytest.mark.parametrize(
     "answer",
     [
-        command(TradeConfirmed, 6, confirmation="c1"),
-        command(TradeDeclined, 6, confirmation="c1"),
         event(TradeApproved, 6, proposal="p1"),
         event(TradeRejected, 6, proposal="p1"),
     ],
@@ -213,8 +210,8 @@ def test_a_trade_awaits_confirmation_until_it_is_decided_or_expires(answer: Even
     assert view.waiting(at(9)) == []
 
 
-def test_an_answer_to_another_trade_leaves_a_trade_pending() -> None:
-    seen = overview([ASKED, command(TradeConfirmed, 6, confirmation="c2"), event(TradeRejected, 6, proposal="p2")])
+def test_a_trade_still_waits_after_an_answer_that_risk_has_not_acted_on() -> None:
+    seen = overview([ASKED, command(TradeConfirmed, 6, confirmation="c1"), event(TradeRejected, 6, proposal="p2")])
     assert len(seen.books["b"].waiting(at(9))) == 1
 
 

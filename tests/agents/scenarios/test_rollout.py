@@ -211,7 +211,7 @@ def test_questions_within_one_horizon_are_all_measured(otherwise: Habit, accurac
     session = Session(book_of(rollout={"horizon_min": 3 * STEP}))
     events = session.play(33, new=lambda step: otherwise(step) if step % 3 else right(step))
     standing = all_of(CandidateScored, events)[29].standing
-    assert (standing.accuracy, standing.missed) == (pytest.approx(accuracy), missed)
+    assert (round(standing.accuracy, 9), standing.missed) == (accuracy, missed)
 
 
 @pytest.mark.parametrize(("confidence", "outcomes"), [(0.6, 1), (0.59, 0)])

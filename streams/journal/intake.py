@@ -31,6 +31,8 @@ REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
 STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
+IN_THE_FUTURE = "lies in the future"
+"""The only reason for a refusal that depends on this machine's clock."""
 TIMELESS = frozenset({"fills"})
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding"})
@@ -158,7 +160,7 @@ class Intake:
         if TOPIC_OF[type(event)] != record.topic:
             raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)
         if event.observed_at > now + MAX_CLOCK_SKEW_NS and record.topic not in TIMELESS:
-            raise RefusedError(kind, "observed_at", "lies in the future", event.id)
+            raise RefusedError(kind, "observed_at", IN_THE_FUTURE, event.id)
         if isinstance(event, Command) and event.signature and self.deployment not in ("", event.deployment):
             raise RefusedError(kind, "deployment", "is another cluster or namespace than this one", event.id)
         is_old = record.timestamp_ms * NS_PER_MS - event.observed_at > self._stale_ns

@@ -6,7 +6,8 @@ because no position may be opened on old prices. Any other input that is late by
 command, is no backlog.
 
 Each sequencer refuses invalid commands for its own books. All sequencers read the other inputs, so only one of them
-refuses those records: the sequencer of the first book that ever ran, which no later change affects.
+refuses those records: the sequencer of the first book that ever ran, which no later change affects. But its clock may
+differ, so a sequencer that finds a record of its own books in the future refuses that too, with the same letter.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.streams.journal.clock import JournalClock
-from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of
+from quorum.streams.journal.intake import IN_THE_FUTURE, PUBLIC, Head, Intake, alert_about, head_of
 from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sharing import Readers, Subscription
@@ -259,7 +260,7 @@ class Sequencer:
         """Journal a record for each of our books that it concerns, or refuse it if that is this sequencer's task."""
         accepted = self._intake.accept(record, now, latest)
         if isinstance(accepted, RecordRefused):
-            if self._refuses_for_all or record.topic == CONTROL:
+            if self._refuses_for_all or record.topic == CONTROL or accepted.reason.endswith(IN_THE_FUTURE):
                 self._letters.append(accepted)
                 name = head_of(record.value).name
                 alert = alert_about(accepted, name if self._intake.knows(name) else "")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import chain, islice
 from operator import le
@@ -30,6 +30,8 @@ BATCH_BYTES = 2_000
 """Memory that a batch takes besides its records."""
 STALLED_S = 1.0
 """A read that takes longer than this is stuck, so records may be waiting."""
+ENDS_S = 1.0
+"""Seconds between updates of the inputs' ends, which the metrics show."""
 
 
 class _Batch:
@@ -67,6 +69,8 @@ class _Reader:
         """Number of the next batch of each sequencer."""
         self.ends: list[Position] = []
         """Ends of the inputs that the next read adds to the backlog."""
+        self.fetched_ends: list[tuple[str, int, int]] = []
+        self.fetched_at_s = 0.0
         self.reading: tuple[float, threading.Event] | None = None
         """When the read in progress began, and an event that is set when it ends."""
         self.is_behind, self.has_failed = inputs.is_behind, False
@@ -161,9 +165,12 @@ class Subscription:
                 reader.is_behind = True
             self.is_behind = reader.is_behind or reader.has_batches_for(self)
 
-    def ends(self) -> Iterator[tuple[str, int, int]]:
-        """Yield topic, partition and end offset of each input, as of the last fetch. Sends no request to Kafka."""
-        return self._reader.inputs.ends()
+    def ends(self) -> list[tuple[str, int, int]]:
+        """Return topic, partition and end offset of each input, as of a recent read.
+
+        The consumer is not asked, because any call to it waits while another sequencer polls.
+        """
+        return self._reader.fetched_ends
 
     def _choose_reader(self) -> None:
         """Move to a reader with at least as many sequencers, if there is one here. Replace one that is of no use."""
@@ -204,6 +211,8 @@ class Subscription:
             for each in ends:
                 reader.inputs.extend_backlog(each)
             records = reader.inputs.poll(wait_s if reader.inputs.is_behind or not ends else 0.0)
+            if time.monotonic() > reader.fetched_at_s + ENDS_S:
+                reader.fetched_ends, reader.fetched_at_s = list(reader.inputs.ends()), time.monotonic()
             batch = _Batch(records, reader.inputs.position)
         finally:
             with self._readers.lock:

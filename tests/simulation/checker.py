@@ -100,6 +100,7 @@ class Checker:
         self._most = self.limits | {name: Decimal(repr(most)) for name, most in book.risk.may_rise_to.items()}
         self._market: list[Event] = []
         self._decisions: dict[str, Decision] = {}
+        self._sized_by: dict[str, Decision] = {}
         self._latest: Decision | None = None
         self._last_fill: dict[str, tuple[int, Decimal]] = {}
         self._approved_today: Counter[int] = Counter()
@@ -307,10 +308,15 @@ class Checker:
         if worth > most * SLACK:
             text = f"worth {worth:.2f}, {worth / decision.equity:.1%} of equity; the limit is {most:.2f}"
             self._report("position limit", fill, name, text)
-        known = abs(self.accounts.quantity[name]) * latest.prices[name] * self.accounts.units[name]
-        asked = abs(self.accounts.quantity[name]) * decision.approval.price * self.accounts.units[name]
-        views = ((decision, min(worth, asked)), (latest, min(worth, known)))
-        excess = [self._exposure(view, name, most) - view.most("max_exposure_pct") for view, most in views]
+        # Prices move, so the sum must have fitted when this order was sized, or when a later one was.
+        self._sized_by[name], units = decision, abs(self.accounts.quantity[name]) * self.accounts.units[name]
+        held = [each for other, each in self._sized_by.items() if self.accounts.quantity[other]]
+        later = [latest, *(each for each in held if each.approval.seq > decision.approval.seq)]
+        views = [(decision, decision.approval.price), *((each, each.prices[name]) for each in later)]
+        excess = [
+            self._exposure(view, name, min(worth, units * price)) - view.most("max_exposure_pct")
+            for view, price in views
+        ]
         if min(excess) > latest.most("max_exposure_pct") * (SLACK - 1):
             text = f"all positions are worth {min(excess):.2f} more than the limit"
             self._report("exposure limit", fill, name, text)

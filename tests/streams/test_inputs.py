@@ -168,5 +168,8 @@ def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatc
         stage.kernel.sleep(2)
         other.turn()
         assert other.inputs.is_behind
+        monkeypatch.delattr(inputs.Inputs, "ends")  # a real consumer would make it wait for the other thread
+        assert len(other.inputs.ends()) == TICKS.partitions
+        monkeypatch.setattr(inputs.Inputs, "ends", lambda _: (), raising=False)
 
     stage.run(watch)

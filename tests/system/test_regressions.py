@@ -103,3 +103,24 @@ def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_cloc
 
     with simulated(broker, {}):
         kernel.run(sequence)
+
+
+def test_a_price_that_only_one_sequencer_finds_in_the_future_gets_a_dead_letter() -> None:
+    broker = Broker(kernel := Kernel(1))
+    first = next(book for seed in count() for book in plan_of(seed).books if partition_of(book.name) != PARTITION)
+
+    def refuse() -> None:
+        registry, stopping = Registry(KAFKA, [first, BOOK]), Event(kernel)
+        tick = TradeTicked(id="t", key=BTC, occurred_at=START, observed_at=START, price=1.0, size=1.0)
+        broker.topics["ticks"][0].append((None, encode(tick), None, START // NS_PER_MS), None, START)
+        kernel.at(kernel.after(3), lambda _: stopping.set())
+
+        def clock() -> int:
+            return kernel.now - 30 * NS_PER_S
+
+        sequencer = Sequencer(KAFKA, PARTITION, registry, start="earliest", clock=clock, latest=clock)
+        sequencer.run(cast("threading.Event", stopping))
+        assert (registry.first_book, sequencer.refused) == (first.name, 1)
+
+    with simulated(broker, {}):
+        kernel.run(refuse)

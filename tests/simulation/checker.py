@@ -8,7 +8,8 @@ Limits, checked at each fill that opens or increases a position:
 - The gross exposure is at most `max_exposure_pct` of the equity known at the book's latest approval of an entry. The
   limit restricts orders, not price moves: the filled position counts at the price of the fill, every other one at the
   price known at that approval, or at the price of its own later fill if that is lower. So a position whose price has
-  doubled since breaks nothing, but the next approval must count it at its new price.
+  doubled since breaks nothing, but the next approval must count it at its new price. The order's own approval may
+  stand in for the latest, and so may a later one whose position is held.
 
 Other modules: `protection` checks stops, `intents` missing proposals, `freshness` old prices, `entries` child orders
 and routing. This one also checks breakers, orders and accounts.

@@ -142,10 +142,7 @@ def rows_of(runs: Sequence[Run]) -> list[Row]:
 
 
 def broken_promises(runs: Sequence[Run], recorded: Mapping[str, float]) -> list[str]:
-    """Return one sentence for each of Quorum's claims that these runs contradict.
-
-    `recorded` contains ratios by setting, as in the file `RECORD`.
-    """
+    """Return one sentence for each claim that these runs contradict. `recorded` has the ratios of `RECORD`."""
     rows = rows_of(runs)
     return [*_wrong_trades(runs), *_other_logs(runs), *_too_slow(rows, recorded), *_memory_grown(rows)]
 
@@ -189,8 +186,7 @@ def _too_slow(rows: Sequence[Row], recorded: Mapping[str, float]) -> list[str]:
 
 def _memory_grown(rows: Sequence[Row]) -> list[str]:
     """Compare each row of Quorum with its row for the shortest market."""
-    broken = []
-    shortest: dict[tuple[str, str], tuple[int, float]] = {}
+    broken, shortest = [], dict[tuple[str, str], tuple[int, float]]()
     for row in rows:
         if row.engine != QUORUM.name or row.peak_rss_mb is None:
             continue
@@ -226,9 +222,7 @@ def found_peers(venv: Path) -> tuple[list[Engine], list[str]]:
         engine = Engine(name, (str(python), f"benchmarks/peers/{program}"))
         if not python.exists():
             missing.append(f"{name} is missing: the environment {venv} does not exist.")
-            continue
-        tried = _run([*engine.command, "--help"])
-        if tried.returncode == 0:
+        elif (tried := _run([*engine.command, "--help"])).returncode == 0:
             engines.append(engine)
         else:
             missing.append(f"{name} is missing: it does not start in {venv} ({_last_line(tried.stderr)}).")
@@ -263,11 +257,10 @@ def _last_line(text: str) -> str:
 def _runs(engine: Engine, setting: Setting, report: Report) -> list[Run]:
     """Split one report into runs: the one in memory, and the additional ones that Quorum makes."""
     has_own_trades = engine.name in (GUARDED, ASKED)
-    loaded = (LOADED, report.run_loaded_s if engine.name == QUORUM.name else None, report.run_loaded_cpu_s)
     runs = [Run(engine.name, setting.name, report, has_own_trades)]
-    recorded = (RECORDED, report.run_recorded_s, report.run_recorded_cpu_s)
-    applied = (APPLIED, report.run_applied_s, report.run_applied_cpu_s)
-    for name, wall_s, cpu_s in (loaded, (LOG_ALONE, report.run_log_s, report.run_log_cpu_s), recorded, applied):
+    others = {LOADED: "loaded"} if engine == QUORUM else {LOG_ALONE: "log", RECORDED: "recorded", APPLIED: "applied"}
+    for name, field in others.items():
+        wall_s, cpu_s = getattr(report, f"run_{field}_s"), getattr(report, f"run_{field}_cpu_s")
         if wall_s and cpu_s:
             rates = {"bars_per_s": round(report.bars / wall_s), "bars_per_cpu_s": round(report.bars / cpu_s)}
             again = msgspec.structs.replace(report, run_s=wall_s, run_cpu_s=cpu_s, peak_rss_mb=None, **rates)
@@ -341,9 +334,8 @@ def _machine() -> dict[str, object]:
 def _plans(arguments: argparse.Namespace, peers: Sequence[Engine]) -> list[Plan]:
     guarded = Engine(GUARDED, (*QUORUM.command, "--guarded"))
     asked = Engine(ASKED, (*guarded.command, "--models", *arguments.models))
-    base_engines = (PLAIN_LOOP, QUORUM)
-    short = Plan(arguments.bars, (*base_engines, *peers, guarded, *((asked,) if arguments.models else ())))
-    long = Plan(arguments.long_bars, (*base_engines, *(peers if arguments.peers_at_10m else ())))
+    short = Plan(arguments.bars, (PLAIN_LOOP, QUORUM, *peers, guarded, *((asked,) if arguments.models else ())))
+    long = Plan(arguments.long_bars, (PLAIN_LOOP, QUORUM, *(peers if arguments.peers_at_10m else ())))
     return [short, long] if arguments.long_bars else [short]
 
 
@@ -359,8 +351,7 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         "--peers-at-10m", action="store_true", help="run the peers on the longer market, too (minutes each, 9 GB)"
     )
     parser.add_argument("--repeat", type=int, default=1, metavar="N", help="runs per engine; the table has the medians")
-    models = ["vader", "textblob", "trend"]
-    parser.add_argument("--models", nargs="*", default=models, help="offline models for Quorum's rows with models")
+    parser.add_argument("--models", nargs="*", default=["vader", "textblob", "trend"], help="offline models to ask")
     parser.add_argument("--peers", type=Path, default=PEERS_VENV, metavar="VENV", help="environment of the peers")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write rows and runs to this JSON file")
     parser.add_argument("--record", action="store_true", help=f"save the ratios in {RECORD.name} as the baseline")
@@ -382,8 +373,7 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the requested engines, print the results, and return the exit status: 1 if a promise is broken."""
     arguments = _arguments(argv)
-    machine = _machine()
-    peers, missing = found_peers(arguments.peers.absolute())
+    machine, (peers, missing) = _machine(), found_peers(arguments.peers.absolute())
     for sentence in missing:
         NOTES.print(f"[bold yellow]{escape(sentence)} Run `make bench` to build the environment.[/]")
     with TemporaryDirectory(prefix="quorum-benchmark-") as scratch:
@@ -399,10 +389,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         arguments.json.write_bytes(msgspec.json.format(msgspec.json.encode(results)) + b"\n")
     print_table(rows)
     OUT.print(", ".join(f"{name} {value}" for name, value in machine.items()), highlight=False)
-    if not ratios:
-        NOTES.print(f"[bold yellow]Not checked: the ratio to {RATIO_TO}, which did not run.[/]")
-    elif arguments.bars != RECORDED_BARS:
-        NOTES.print(f"[bold yellow]Not checked: the recorded ratios, which are for {RECORDED_BARS:,} bars.[/]")
+    if not ratios or arguments.bars != RECORDED_BARS:
+        NOTES.print(f"[bold yellow]Not checked: the ratio to {RATIO_TO} over {RECORDED_BARS:,} bars.[/]")
     for sentence in broken:
         NOTES.print(f"[bold red]{escape(sentence)}[/]")
     return 1 if broken else 0

@@ -161,7 +161,7 @@ def test_a_file_that_differs_from_its_digest_is_not_loaded(tmp_path: Path) -> No
 def test_an_audit_runs_no_model_but_checks_what_came_of_its_answers(tmp_path: Path) -> None:
     run = tmp_path / "run"
     result = quorum("replay", write_model(tmp_path), "--to", END, "--out", run)
-    assert "was trained on data from before" in " ".join(result.out.split()), result
+    assert "was learned from earlier data" in " ".join(result.out.split()), result
     (tmp_path / "level.txt").unlink()
     model_in.cache_clear()
     assert any("answers of the book's @model" in each for each in audit(run).trusted)

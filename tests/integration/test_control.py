@@ -200,7 +200,8 @@ def test_pending_trades_are_listed_and_answered_by_id_prefix(kafka: Kafka) -> No
     assert "confirmation aa1 has no effect" in confirmed.err, "this desk has not asked for it"
     [declined] = entries(kafka, TradeDeclined)
     assert (declined.confirmation, declined.reason) == ("bb2", "too large")
-    assert quorum("control", "confirm", "btc").out == "no trade of btc is waiting for approval\n"
+    assert len(quorum("control", "confirm", "btc").out.splitlines()) == 2, "a refused answer hides no trade"
+    assert quorum("control", "confirm", "eth").out == "no trade of eth is waiting for approval\n"
 
 
 def flag(kafka: Kafka, text: str, expires_in_s: float) -> None:

@@ -6,7 +6,7 @@ last digit, because only the split of cost between the closed and the open part 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from decimal import Context, Decimal
 
 import msgspec
@@ -56,6 +56,43 @@ class PortfolioState(State, kw_only=True):
     positions: list[Position]
     realised: Decimal = ZERO
     fees: Decimal = ZERO
+
+
+class Accounts(msgspec.Struct, frozen=True, gc=False):
+    """The accounts between two bookings. With prices, they give the book's equity."""
+
+    book: str
+    author: str
+    cash: Decimal
+    realised: Decimal
+    fees: Decimal
+    held: list[tuple[int, Decimal, Decimal, Decimal]]
+    """Index, quantity, cost and multiplier of each open position."""
+
+    def marked(self, tick: ClockTicked, prices: Sequence[float]) -> EquityMarked:
+        """Return the book's equity at a clock tick, given the last prices by then. It is the tick's only answer."""
+        equity, unrealised, gross = self.cash, ZERO, ZERO
+        for k, quantity, cost, multiplier in self.held:
+            notional = multiply(quantity, multiply(exact(prices[k]), multiplier))
+            gain, size = subtract(notional, cost), notional.copy_abs()
+            equity = add(equity, notional)
+            unrealised = add(unrealised, gain) if unrealised else gain
+            gross = add(gross, size) if gross else size
+        return EquityMarked(
+            id=derived_id(tick.id, self.author, 0),
+            key=self.book,
+            occurred_at=tick.observed_at,
+            observed_at=tick.observed_at,
+            book=self.book,
+            seq=tick.seq,
+            cause=tick.id,
+            equity=plain(equity),
+            cash=self.cash,
+            unrealised_pnl=plain(unrealised),
+            realised_pnl=self.realised,
+            fees=self.fees,
+            gross_exposure=plain(gross),
+        )
 
 
 class Portfolio(Agent[PortfolioState]):
@@ -157,56 +194,25 @@ class Portfolio(Agent[PortfolioState]):
         )
         return self.derive(changed, event)
 
-    def on_clock_ticked(self, event: ClockTicked) -> Iterator[Event]:
+    def on_clock_ticked(self, event: ClockTicked) -> tuple[Event, ...]:
         """Mark the book at each boundary of the interval after the first clock tick."""
         now, state = event.observed_at, self.state
         if state.due == NEVER:
             state.due = self._boundary(now)
         elif now >= state.due:
-            yield from self.mark([event], [self.prices.tolist()])
+            return (self.mark(event.id, now).marked(event, self.prices.tolist()),)
+        return ()
 
     def _boundary(self, now: int) -> int:
         return (now // self.every + 1) * self.every
 
-    def mark(self, ticks: Sequence[ClockTicked], prices: Sequence[Sequence[float]]) -> list[EquityMarked]:
-        """Return the book's equity at each tick, at the last prices by then. No fill may occur between the ticks."""
-        state, name, author = self.state, self.book.name, self._author
-        state.due = self._boundary(ticks[-1].observed_at)
-        held = [
-            (i, p.quantity, p.cost, self.book.instruments[i].multiplier)
-            for i, p in enumerate(state.positions)
-            if p.quantity
-        ]
-        cash, realised, fees = self._accounts
-        marked: list[EquityMarked] = []
-        for tick, known in zip(ticks, prices, strict=True):
-            equity, unrealised, gross = state.cash, ZERO, ZERO
-            for i, quantity, cost, multiplier in held:
-                notional = multiply(quantity, multiply(exact(known[i]), multiplier))
-                gain, size = subtract(notional, cost), magnitude(notional)
-                equity = add(equity, notional)
-                unrealised = add(unrealised, gain) if unrealised else gain
-                gross = add(gross, size) if gross else size
-            at, cause = tick.observed_at, tick.id
-            marked.append(
-                EquityMarked(  # cheaper than `emit`: hourly marks are 8,760 a year, each its tick's only answer
-                    id=derived_id(cause, author, 0),
-                    key=name,
-                    occurred_at=at,
-                    observed_at=at,
-                    book=name,
-                    seq=tick.seq,
-                    cause=cause,
-                    equity=plain(equity),
-                    cash=cash,
-                    unrealised_pnl=plain(unrealised),
-                    realised_pnl=realised,
-                    fees=fees,
-                    gross_exposure=plain(gross),
-                )
-            )
-        self._cause, self._answer_index = ticks[-1].id, 0
-        return marked
+    def mark(self, tick: str, now: int) -> Accounts:
+        """Schedule the mark after the one at the clock tick with this id, and return the accounts to be marked."""
+        self.state.due = self._boundary(now)
+        self._cause, self._answer_index = tick, 0
+        instruments, positions = self.book.instruments, enumerate(self.state.positions)
+        held = [(k, each.quantity, each.cost, instruments[k].multiplier) for k, each in positions if each.quantity]
+        return Accounts(self._book_name, self._author, *self._accounts, held)
 
     def quantity(self, index: int) -> Decimal:
         """Return the signed quantity held in the book's `index`-th instrument."""

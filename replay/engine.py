@@ -7,7 +7,7 @@ everything observed by then has been processed. How the data is split into frame
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from heapq import heapify, heappop, heappush
 
@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.agents.bulk.layout import MARKED
+from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.bulk.scan import MAX_NOTES
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
@@ -24,10 +24,10 @@ from quorum.replay.cassette.apply import AppliedQuestions, RecordedAnswers
 from quorum.replay.formats import moment
 from quorum.replay.log import Log
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
-from quorum.schemas.base import Event, market_id
+from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import StoppedError
-from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import BreakerTripped, RuleFailed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import FundingSettled
@@ -96,6 +96,8 @@ class Engine:
         self.is_partial = False
         """True if `stop` ended the replay early."""
         self.pacer: Pacer | None = None
+        self.on_marks: Callable[[MarkedSpan], None] = self._log_marks
+        """Receives the equity marks that a scan passed. A host that needs no events for them can replace it."""
         self._predictor, self._predicted = predictor, 0
         """The book's model, and the number of market events that it has read. It is up to a frame ahead."""
         self._recorded_answers = recorded_answers
@@ -187,7 +189,7 @@ class Engine:
             seqs.append(before + row)
             before += 1 + per_ask * (end - behind)
             behind = end
-        marks = self._mark(seqs)
+        marks = desk.mark(seqs)
         last = ticks[-1].row
         self._count(frame, lo, last)
         self.seq, self.now = before + last - 1, ticks[-1].at
@@ -200,23 +202,18 @@ class Engine:
             self.now = max(self.now, applied.last_at)
             desk.finish_questions(applied, applied.votes())
             if self._recorded_answers.are_logged:
-                applied.write(self.log, {marked.seq: marked for _, marked in marks}, desk.outcomes)
+                applied.write(self.log, marks, desk.outcomes)
                 return last
             desk.outcomes.defer(applied)
-        for tick, marked in marks:
-            self.log.journal(tick)
-            self.log.derived(marked)
+        if marks:
+            self.on_marks(marks)
         return last
 
-    def _mark(self, seqs: list[int]) -> list[tuple[ClockTicked, Event]]:
-        """Return the last scan's clock events that mark equity, each with its mark. `seqs` has the position of all."""
-        notes = self.desk.notes
-        ticks, prices = [], []
-        for (_, at, bits, _), seq, known in zip(notes.ticks, seqs, notes.prices.tolist(), strict=True):
-            if bits & MARKED:
-                ticks.append(self._clock(at, seq))
-                prices.append(known)
-        return list(zip(ticks, self.desk.mark(ticks, prices), strict=True)) if ticks else []
+    def _log_marks(self, marks: MarkedSpan) -> None:
+        journal, derived = self.log.journal, self.log.derived
+        for tick, marked in marks.events():
+            journal(tick)
+            derived(marked)
 
     def _match_row(self, frame: Frame, row: int) -> bool:
         """Let the exchange process a row before the desk does, because fills rank before market data of the same time.
@@ -299,15 +296,9 @@ class Engine:
 
     def _tick(self, now: int) -> None:
         """Journal a clock event and let the desk respond."""
-        self._process(self._clock(now))
+        self._process(clock_tick(self.desk.book.name, now, 0))
         if self.desk.due <= now:
             raise RuntimeError(f"the deadline at {self.desk.due} is still due after the clock event at {now}")
-
-    def _clock(self, now: int, seq: int = 0) -> ClockTicked:
-        book = self.desk.book.name
-        return ClockTicked(
-            id=market_id(book, "clock", now), key=book, occurred_at=now, observed_at=now, book=book, seq=seq
-        )
 
     def _process(self, event: Event) -> None:
         """Journal an input and let the desk respond."""

@@ -20,8 +20,10 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
 SUMS = "SHA256SUMS"
-BLOCK_LINES = 1024
-"""Number of lines per topic to encode and write at once."""
+BATCH_EVENTS = 16
+"""Number of events per topic to encode at once. With more, they leave the processor's cache before they are read."""
+BLOCK_BYTES = 1 << 20
+"""Number of bytes per topic to hash and write at once."""
 MAX_BLOCKS = 8
 """Maximum number of blocks that wait for the writer. Beyond it, the run waits."""
 
@@ -86,8 +88,8 @@ class MemoryLog:
 class FileLog:
     """A full log in `DIR/log/`, with one file per derived topic, even if it is empty. `close` returns the digest.
 
-    The caller's thread encodes lines in blocks; a background thread writes and hashes them. If a file cannot be
-    written, the next call raises OSError, and nothing more is written.
+    The caller's thread encodes lines; a background thread writes and hashes them in blocks. If a file cannot be
+    written, a later call raises OSError, and nothing more is written.
     """
 
     topics: ClassVar[tuple[str, ...]] = (JOURNAL, *DERIVED_TOPICS)
@@ -98,6 +100,7 @@ class FileLog:
         self.root.mkdir(parents=True, exist_ok=True)
         self._files = {topic: (self.root / f"{topic}.jsonl").open("wb", buffering=0) for topic in self.topics}
         self._events: dict[str, list[Event]] = {topic: [] for topic in self.topics}
+        self._blocks = {topic: bytearray() for topic in self.topics}
         self._sums = {topic: sha256() for topic in self.topics}
         self._writer = ThreadPoolExecutor(1, "log")
         self._waiting: deque[Future[None]] = deque()
@@ -107,26 +110,33 @@ class FileLog:
         """Log an input."""
         events = self._events[JOURNAL]
         events.append(event)
-        if len(events) >= BLOCK_LINES:
-            self._flush(JOURNAL)
+        if len(events) >= BATCH_EVENTS:
+            self._encode(JOURNAL)
 
     def derived(self, event: Event) -> None:
         """Log a derived event."""
         topic = TOPIC_OF[type(event)]
         events = self._events[topic]
         events.append(event)
-        if len(events) >= BLOCK_LINES:
+        if len(events) >= BATCH_EVENTS:
+            self._encode(topic)
+
+    def _encode(self, topic: str) -> None:
+        events, block = self._events[topic], self._blocks[topic]
+        block += encode_lines(events)
+        events.clear()
+        if len(block) >= BLOCK_BYTES:
             self._flush(topic)
 
     def _flush(self, topic: str) -> None:
-        """Encode a topic's events and pass them to the writer. Raises OSError if an earlier write failed."""
+        """Pass a topic's block to the writer. Raises OSError if an earlier write failed."""
         waiting = self._waiting
         while waiting and (len(waiting) >= MAX_BLOCKS or waiting[0].done()):
             waiting.popleft().result()
-        waiting.append(self._writer.submit(self._write_block, topic, encode_lines(self._events[topic])))
-        self._events[topic].clear()
+        waiting.append(self._writer.submit(self._write_block, topic, self._blocks[topic]))
+        self._blocks[topic] = bytearray()
 
-    def _write_block(self, topic: str, block: bytes) -> None:
+    def _write_block(self, topic: str, block: bytearray) -> None:
         if self._error is not None:
             raise self._error
         try:
@@ -142,6 +152,7 @@ class FileLog:
         """Write the remaining lines and the checksums, and return `log_sha256`."""
         try:
             for topic in self.topics:
+                self._encode(topic)
                 self._flush(topic)
             for written in self._waiting:
                 written.result()

@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 import numpy as np
 
+from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Frame
 from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.pipeline import Desk
@@ -31,7 +32,7 @@ from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.measures.curves import buy_and_hold, counted_days, returns_on
-from quorum.replay.measures.marks import Priced, curve_of, marks_of
+from quorum.replay.measures.marks import Priced, curve_of, equity_of
 from quorum.replay.measures.metrics import CURVE_METRICS, measure
 from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import Stop, TradingWatch
@@ -244,6 +245,7 @@ class SharedData:
             predictor = predictor_of(book)
             warmed = self._past.warm(desk, predictor) if self._past else None
             engine = Engine(desk, SimulatedExchange(book), gateway, log, recorded, predictor)
+            engine.on_marks = log.accounts.append
             with gc_paused():
                 for _ in engine.run(self._frames, self._inputs):
                     pass
@@ -269,7 +271,8 @@ class SweepLog:
 
     def __init__(self) -> None:
         """Create an empty log."""
-        self._marks: list[EquityMarked | PositionChanged] = []
+        self.accounts: list[EquityMarked | MarkedSpan | PositionChanged] = []
+        """Equity marks and changes of positions, in order."""
         self._counts = Counter[type[Event]]()
         self._first_clock = 0
         self._watch, self._settings = TradingWatch(), SettingsWatch()
@@ -284,7 +287,7 @@ class SweepLog:
     def derived(self, event: Event) -> None:
         """Keep equity marks and positions, and count all derived events but the marks."""
         if type(event) is EquityMarked or type(event) is PositionChanged:
-            self._marks.append(event)
+            self.accounts.append(event)
         if type(event) is not EquityMarked:
             self._count(event)
 
@@ -298,34 +301,35 @@ class SweepLog:
     ) -> Outcome:
         """Return the outcome of the run, which ended at the prices `closes`."""
         counts = self._counts
-        marks = marks_of(self._marks, book, self._first_clock, priced, closes)
-        start, end = int(marks.times[0]), int(marks.times[-1])
-        curve = curve_of(book, priced, marks.times, marks.equity, self._watch.stopped_at(start, end))
-        days, instruments = counted_days(marks.times, book.periods_per_year, priced.days), list(prices)
-        held = buy_and_hold(marks.times, prices, instruments, float(book.cash), book.venue.taker_bps)
+        times, equity = equity_of(self.accounts, book, self._first_clock, priced, closes)
+        changes = [event for event in self.accounts if type(event) is PositionChanged]
+        start, end = int(times[0]), int(times[-1])
+        curve = curve_of(book, priced, times, equity, self._watch.stopped_at(start, end))
+        days, instruments = counted_days(times, book.periods_per_year, priced.days), list(prices)
+        held = buy_and_hold(times, prices, instruments, float(book.cash), book.venue.taker_bps)
         return Outcome(
             setting=setting,
             orders=counts[OrderRequested],
             fills=counts[OrderFilled],
             breakers=counts[BreakerTripped],
-            fees=float(marks.fees[-1]),
-            end_equity=float(marks.equity[-1]),
+            fees=float(changes[-1].total_fees) if changes else 0.0,
+            end_equity=float(equity[-1]),
             metrics=measure(CURVE_METRICS, curve),
             stopped=self._watch.stop(start, end),
             unused=self._settings.unused(book),
             unfunded=tuple(self._watch.derivatives.unfunded(book, end)),
-            trades=self._round_trips(),
+            trades=_round_trips(changes),
             days=tuple(days.tolist()),
-            returns=returns_on(days, marks.times, marks.equity),
-            market=returns_on(days, marks.times, held),
-            trial=trial_of(book, start, end, counts[OrderFilled], float(marks.equity[-1])),
+            returns=returns_on(days, times, equity),
+            market=returns_on(days, times, held),
+            trial=trial_of(book, start, end, counts[OrderFilled], float(equity[-1])),
         )
 
-    def _round_trips(self) -> int:
-        """Count the positions that were closed or reversed."""
-        trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
-        changes = (event for event in self._marks if type(event) is PositionChanged)
-        return sum(trips[change.instrument].book(change) is not None for change in changes)
+
+def _round_trips(changes: Iterable[PositionChanged]) -> int:
+    """Count the positions that were closed or reversed."""
+    trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
+    return sum(trips[change.instrument].book(change) is not None for change in changes)
 
 
 def archive_settings(book: Book) -> tuple[object, ...]:

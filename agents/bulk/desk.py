@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import compress
 from typing import Any
 
 import msgspec
@@ -18,6 +19,7 @@ from quorum.agents.breakers import Breakers
 from quorum.agents.breakers.market import MarketWatch
 from quorum.agents.bulk.layout import (
     ASKED,
+    MARKED,
     UNBOUNDED,
     Answers,
     Arrays,
@@ -28,6 +30,7 @@ from quorum.agents.bulk.layout import (
     Record,
     Watch,
 )
+from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.bulk.reach import Reach
 from quorum.agents.bulk.scan import MAX_NOTES, apply_one_row, scan
 from quorum.agents.exits.agent import Exits
@@ -41,9 +44,8 @@ from quorum.agents.rules.kernels import Specialized
 from quorum.agents.rules.records import RULE_ANSWERS, WATCH_TRIPS, Shown
 from quorum.agents.rules.seen import SeenEntries, SeenFills, SkippedSpan
 from quorum.agents.strategy import Strategy
-from quorum.schemas.base import Event
+from quorum.schemas.base import Event, market_id
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -153,9 +155,8 @@ class BulkDesk(ABC):
         orders. It handles a clock tick itself if the tick only marks equity, starts a day with that mark, or asks
         questions with recorded answers. Any other tick stops the scan and sets `tick_is_due`.
 
-        `notes` lists the ticks that were handled. Before the next call, the host must pass those that mark equity to
-        `mark` and, if `has_asked` is set, all of them to `finish_questions`. After MAX_NOTES ticks, a scan may stop
-        before a row that needs no answer.
+        `notes` lists the ticks that were handled. Before the next call, the host must call `mark` and, if `has_asked`
+        is set, `finish_questions`. After MAX_NOTES ticks, a scan may stop before a row that needs no answer.
         """
         return self._scan(frame, lo, hi, until, watch, self.portfolio.state.due, self.breakers.day_at, self._ask_at)
 
@@ -199,17 +200,21 @@ class BulkDesk(ABC):
         ticks, prices, seen_at, regimes = self._room
         return Notes(list(map(Note._make, ticks[:count].tolist())), prices[:count], seen_at[:count], regimes[:count])
 
-    def mark(self, entries: Sequence[ClockTicked], prices: Sequence[Sequence[float]]) -> list[EquityMarked]:
-        """Apply the last scan's ticks that mark equity, as journal entries, and return the book's equity at each.
-
-        `prices` contains the last prices at each tick.
-        """
+    def mark(self, seqs: Sequence[int]) -> MarkedSpan | None:
+        """Apply the last scan's ticks that mark equity, if it has any. `seqs` has the journal position of all ticks."""
+        ticks, prices = self.notes.ticks, self.notes.prices.tolist()
+        if self.has_asked:
+            marks = [tick.bits & MARKED for tick in ticks]
+            ticks, seqs, prices = list(compress(ticks, marks)), list(compress(seqs, marks)), [*compress(prices, marks)]
+        if not ticks:
+            return None
+        times = [tick.at for tick in ticks]
+        accounts = self.portfolio.mark(market_id(self.book.name, "clock", times[-1]), times[-1])
+        span = MarkedSpan(accounts, times, list(seqs), prices)
         if not self.has_asked:
-            for entry in entries:
-                self._seen.add(entry)
-        marked = self.portfolio.mark(entries, prices)
-        self._look_ahead()
-        return marked
+            self._seen.add_skipped(span)
+            self._look_ahead()
+        return span
 
     # Recorded questions
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 import msgspec
 
 from quorum.agents.frame import Floats, Ints
 from quorum.schemas.base import Event
-from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import Booking
 from quorum.schemas.topics import identity
 
@@ -34,13 +33,14 @@ class Observation(msgspec.Struct, frozen=True, gc=False):
 
 
 class SkippedSpan(Protocol):
-    """Clock ticks that asked questions, and the recorded answers, which a scan applied without emitting events."""
+    """Clock ticks, and recorded answers to their questions, which a scan applied without emitting events."""
 
-    entries: int
-    """Number of journal entries in the span."""
+    @property
+    def entries(self) -> int:
+        """Number of journal entries in the span."""
 
-    def __iter__(self) -> Iterator[Observation]:
-        """Yield the entries, and the votes that followed from them."""
+    def journaled(self) -> Iterable[Event]:
+        """Return the entries."""
 
 
 class SeenFills(msgspec.Struct):
@@ -66,35 +66,32 @@ class SeenEntries:
     def __init__(self, saved: Sequence[str] = ()) -> None:
         """Continue from the result of `newest`."""
         self._places = dict(zip(saved, range(len(saved)), strict=True))
-        """Older entries stay for a while and are ignored, because it is cheaper to drop many at once."""
+        self._older: dict[str, int] = {}
+        """The MAX_SEEN entries before those in `_places`. It is cheaper to drop many at once."""
         self._count = len(saved)
         self._skipped_spans: deque[tuple[int, SkippedSpan]] = deque()
-        """Skipped spans, each with the position of its first entry."""
+        """Skipped spans, each with the position after its last entry."""
 
     def add(self, event: Event) -> bool:
         """Remember an entry and return True, unless it was processed recently."""
-        name, place = identity(event), self._count
-        if name in self._places and self._places[name] >= place - MAX_SEEN:
+        name, place, places = identity(event), self._count, self._places
+        if (name in places or name in self._older) and places.get(name, self._older.get(name, 0)) >= place - MAX_SEEN:
             return False
-        self._places[name], self._count = place, place + 1
-        if len(self._places) > 2 * MAX_SEEN:
-            self._places = {name: at for name, at in self._places.items() if at > place - MAX_SEEN}
+        places[name], self._count = place, place + 1
+        if len(places) >= MAX_SEEN:
+            self._older, self._places = places, {}
         return True
 
     def add_skipped(self, skipped_span: SkippedSpan) -> None:
         """Remember the entries of a skipped span without creating them."""
-        spans = self._skipped_spans
+        spans, self._count = self._skipped_spans, self._count + skipped_span.entries
         spans.append((self._count, skipped_span))
-        self._count += skipped_span.entries
-        while spans and spans[0][0] + spans[0][1].entries <= self._count - MAX_SEEN:
+        while spans[0][0] <= self._count - MAX_SEEN:
             spans.popleft()
 
     def newest(self) -> list[str]:
         """Return the identities of the latest entries, in order."""
-        placed: list[tuple[int, str]] = [(place, name) for name, place in self._places.items()]
-        for first, skipped_span in self._skipped_spans:
-            entries = [
-                observation.event for observation in skipped_span if type(observation.event) is not ConsensusReached
-            ]
-            placed += enumerate(map(identity, entries), first)
+        placed = [(place, name) for name, place in (self._older | self._places).items()]
+        for end, skipped_span in self._skipped_spans:
+            placed += enumerate(map(identity, skipped_span.journaled()), end - skipped_span.entries)
         return [name for _, name in sorted(placed)[-MAX_SEEN:]]

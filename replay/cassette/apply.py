@@ -8,7 +8,7 @@ record leaves any doubt, the question is asked. See docs/decisions/0007-folded-q
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple, cast
@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from quorum.agents.agent import NEVER
 from quorum.agents.analysts import Analysts, digest_of, instruction_line, instruction_of
 from quorum.agents.bulk.layout import KEEP, REFUSED, Answers, Ask, Notes
+from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.consensus import Consensus
 from quorum.agents.frame import BAR, MAX_NUMBER, QUOTE, TRADE, kind_name
 from quorum.agents.outcomes.agent import Outcomes, predicts
@@ -37,7 +38,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id, market_i
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.control import ClockTicked, clock_tick
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import NOTHING, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
 
@@ -105,8 +106,8 @@ class RecordedAnswers:
     def round(self, at: int, seq: int, first: int, end: int) -> Round:
         """Return the events of the tick at `at`, which is journal entry `seq` and asks questions [first, end)."""
         name, asker, asked = self._name, self._asker, self._recorded[first:end]
-        clock = market_id(name, "clock", at)
-        tick = ClockTicked(id=clock, key=name, occurred_at=at, observed_at=at, book=name, seq=seq)
+        tick = clock_tick(name, at, seq)
+        clock = tick.id
         requests: list[VerdictRequested] = []
         sent: list[Verdict] = []
         for one in asked:
@@ -175,8 +176,13 @@ class AppliedQuestions:
             tick, _, answers = self._round(n)
             yield from self._observed(n, tick, [event for event in answers if type(event) is not ConsensusFailed])
 
-    def write(self, log: Log, marks: Mapping[int, Event], outcomes: Outcomes) -> None:
-        """Log all events, and the outcomes that they lead to. `marks` has the book's equity by journal position."""
+    def journaled(self) -> Iterator[Event]:
+        """Yield the ticks and verdicts in journal order."""
+        return (each.event for each in self if type(each.event) is not ConsensusReached)
+
+    def write(self, log: Log, span: MarkedSpan | None, outcomes: Outcomes) -> None:
+        """Log all events, the equity marks of `span`, and the outcomes that they lead to."""
+        marks = {tick.seq: marked for tick, marked in span.events()} if span else {}
         for n, seq in enumerate(self._seqs):
             tick, requests, answers = self._round(n)
             log.journal(tick)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
+from functools import reduce
 from typing import Any, NamedTuple
 
 import numpy as np
 
+from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Floats, Ints
 from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, subtract
 from quorum.replay.measures.curves import Curve, daily_returns
@@ -62,13 +65,47 @@ def marks_of(
     if unmarked:
         at = max(rows[-1][0], priced.last, start + 1)
         rows.append((at, *_closing(rows[-1], unmarked, _notionals(book, positions, closes))))
-    times = np.array([row[0] for row in rows], np.int64)
+    times, *amounts = zip(*rows, strict=True)
+    kept, columns = _columns(times, amounts, priced)
+    return Marks(kept, *columns)
+
+
+def equity_of(
+    events: Iterable[EquityMarked | MarkedSpan | PositionChanged],
+    book: Book,
+    first_clock: int,
+    priced: Priced,
+    closes: Mapping[str, float],
+) -> tuple[Ints, Floats]:
+    """Return only the times and the equity of `marks_of`. This needs no events for the marks that scans passed."""
+    start = max(first_clock, priced.first)
+    times, equity = [start], [book.cash]
+    positions: dict[str, PositionChanged] = {}
+    unmarked = None
+    for e in events:
+        if isinstance(e, PositionChanged):
+            unmarked = positions[e.instrument] = e
+            continue
+        at, values = (e.times, e.equities()) if isinstance(e, MarkedSpan) else ([e.observed_at], [e.equity])
+        if (first := bisect_right(at, start)) < len(at):
+            times += at[first:]
+            equity += values[first:]
+            unmarked = None
+    if unmarked:
+        times.append(max(times[-1], priced.last, start + 1))
+        equity.append(reduce(add, _notionals(book, positions, closes), unmarked.cash))
+    kept, (column,) = _columns(times, [equity], priced)
+    return kept, column
+
+
+def _columns(at: Sequence[int], amounts: Iterable[Sequence[Decimal]], priced: Priced) -> tuple[Ints, list[Floats]]:
+    """Return the last mark of each time as columns, with the last of all moved back to the last price."""
+    times = np.array(at, np.int64)
     is_last = np.append(np.diff(times) > 0, True)
-    columns = [np.array([float(row[i]) for row in rows])[is_last] for i in range(1, 7)]
     times = times[is_last]
     if len(times) > 1 and times[-2] < priced.last < times[-1]:
         times[-1] = priced.last
-    return Marks(times, *columns)
+    return times, [np.fromiter(map(float, column), np.float64)[is_last] for column in amounts]
 
 
 def _notionals(book: Book, positions: Mapping[str, PositionChanged], closes: Mapping[str, float]) -> Iterator[Decimal]:

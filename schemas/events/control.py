@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from quorum.schemas.base import Event, Record
+from quorum.schemas.base import Event, Record, market_id
 from quorum.schemas.events.decisions import Target
 from quorum.schemas.fields import (
     BARS,
@@ -167,3 +167,8 @@ class BacklogFound(Event, frozen=True, kw_only=True):
 
 class ClockTicked(Event, frozen=True, kw_only=True):
     """The time is now `observed_at`. The core learns the time only from events."""
+
+
+def clock_tick(book: str, at: int, seq: int) -> ClockTicked:
+    """Return a book's clock tick at a time, as its journal entry `seq`."""
+    return ClockTicked(id=market_id(book, "clock", at), key=book, occurred_at=at, observed_at=at, book=book, seq=seq)

@@ -69,10 +69,10 @@ class Host:
     def record_marks(self, lo: int, stop: int) -> None:
         """Journal the marks noted by a scan of rows [lo, stop)."""
         marks = self.desk.notes
-        entries = [self.clock(tick.at, self.seq + tick.row - lo + i) for i, tick in enumerate(marks.ticks, 1)]
-        for entry, mark in zip(entries, self.desk.mark(entries, marks.prices.tolist()) if entries else (), strict=True):
-            self.journal += [(entry.seq, encode(entry)), (entry.seq, encode(mark))]
-        self.seq += stop - lo + len(entries)
+        if span := self.desk.mark([self.seq + tick.row - lo + i for i, tick in enumerate(marks.ticks, 1)]):
+            assert span.equities() == [mark.equity for _, mark in span.events()]
+            self.journal += [(tick.seq, encode(event)) for tick, mark in span.events() for event in (tick, mark)]
+        self.seq += stop - lo + len(marks.ticks)
 
 
 def run_tick_by_tick(book: Book, frame: Frame) -> Host:

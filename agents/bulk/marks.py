@@ -1,0 +1,47 @@
+"""Equity marks that a scan passed. Their events are built only if a log needs them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from itertools import repeat
+
+import msgspec
+
+from quorum.agents.portfolio import Accounts
+from quorum.agents.rules.money import add, exact, multiply
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.control import ClockTicked, clock_tick
+
+
+class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
+    """Clock ticks that mark equity, with no booking between them."""
+
+    accounts: Accounts
+    times: list[int]
+    seqs: list[int]
+    prices: list[list[float]]
+    """Last prices at each tick, by instrument."""
+
+    @property
+    def entries(self) -> int:
+        """Number of journal entries."""
+        return len(self.times)
+
+    def journaled(self) -> Iterator[ClockTicked]:
+        """Return the ticks."""
+        return map(clock_tick, repeat(self.accounts.book), self.times, self.seqs)
+
+    def events(self) -> Iterator[tuple[ClockTicked, EquityMarked]]:
+        """Yield each tick with its mark."""
+        marked = self.accounts.marked
+        for tick, prices in zip(self.journaled(), self.prices, strict=True):
+            yield tick, marked(tick, prices)
+
+    def equities(self) -> list[Decimal]:
+        """Return the equity of each mark, at a quarter of the cost of its events."""
+        equities = [self.accounts.cash] * len(self.times)
+        for k, quantity, _, multiplier in self.accounts.held:
+            units = map(multiply, [exact(prices[k]) for prices in self.prices], repeat(multiplier))
+            equities = list(map(add, equities, map(multiply, repeat(quantity), units)))
+        return equities

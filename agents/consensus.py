@@ -190,7 +190,7 @@ class Consensus(Agent[ConsensusState]):
                 weight=weight,
                 ignored=ignored if action != "HOLD" else "",
             )
-            question.verdicts[event.model] = replace(event, **levels) if levels else event
+            question.verdicts[event.model] = replace(event, **levels) if ignored else event
 
     def counted(self, event: VerdictGiven) -> tuple[Action, float]:
         """Return the action and confidence that a verdict counts as. Below the book's minimum, it counts as HOLD."""

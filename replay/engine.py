@@ -160,7 +160,7 @@ class Engine:
                 self._process_next(*((mark, CLOCK_RANK) if mark < due else (due, rank)))
                 continue
             stop = self.desk.scan_and_note(frame, lo, n, until, self.exchange.watch)
-            noted = self.desk.notes.ticks
+            noted = self.desk.notes.rows
             self._count(frame, self._apply_notes(frame, lo) if noted else lo, stop)
             if stop > lo:
                 self.exchange.absorb(frame, lo, stop)
@@ -178,30 +178,23 @@ class Engine:
 
         Return the next row.
         """
-        desk, ticks, asked = self.desk, self.desk.notes.ticks, self.desk.asked
-        before, behind, per_ask = (
-            self.seq - lo + 1,
-            asked,
-            self._recorded_answers.models if self._recorded_answers is not None else 0,
-        )
-        seqs = []
-        for row, _, _, end in ticks:
-            seqs.append(before + row)
-            before += 1 + per_ask * (end - behind)
-            behind = end
+        desk, notes, asked, answers = self.desk, self.desk.notes, self.desk.asked, self._recorded_answers
+        last, behind, per_ask = notes.rows[-1], notes.asked[-1], 0 if answers is None else answers.models
+        seqs = [before + row for before, row in enumerate(notes.rows, self.seq - lo + 1)]
+        if behind > asked:  # each question before a tick adds its verdicts
+            seqs = [seq + per_ask * (first - asked) for seq, first in zip(seqs, (asked, *notes.asked), strict=False)]
         marks = desk.mark(seqs)
-        last = ticks[-1].row
         self._count(frame, lo, last)
-        self.seq, self.now = before + last - 1, ticks[-1].at
-        if self._recorded_answers is not None and desk.has_asked:
-            applied = AppliedQuestions(self._recorded_answers, desk.notes, seqs, asked, desk.offset)
-            self._pushed += applied.entries - len(ticks)
+        self.seq, self.now = self.seq + len(seqs) + per_ask * (behind - asked), notes.times[-1]
+        if answers is not None and desk.has_asked:
+            applied = AppliedQuestions(answers, notes, seqs, asked, desk.offset)
+            self._pushed += applied.entries - len(seqs)
             self.applied += behind - asked
-            for model, cost in self._recorded_answers.cost_usd(asked, behind).items():
+            for model, cost in answers.cost_usd(asked, behind).items():
                 self.applied_cost_usd[model] = self.applied_cost_usd.get(model, NOTHING) + cost
             self.now = max(self.now, applied.last_at)
             desk.finish_questions(applied, applied.votes())
-            if self._recorded_answers.are_logged:
+            if answers.are_logged:
                 applied.write(self.log, marks, desk.outcomes)
                 return last
             desk.outcomes.defer(applied)

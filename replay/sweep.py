@@ -239,6 +239,10 @@ class SharedData:
 
     def outcome(self, book: Book, setting: Setting) -> Outcome:
         """Replay a book to its end and return the outcome."""
+        with gc_paused():  # what the run no longer needs is freed before a collection would visit it
+            return self._outcome(book, setting)
+
+    def _outcome(self, book: Book, setting: Setting) -> Outcome:
         desk, log = Desk(book, REPLAY), SweepLog()
         try:
             gateway, recorded = self._answers.for_run(book)
@@ -246,9 +250,8 @@ class SharedData:
             warmed = self._past.warm(desk, predictor) if self._past else None
             engine = Engine(desk, SimulatedExchange(book), gateway, log, recorded, predictor)
             engine.on_marks = log.accounts.append
-            with gc_paused():
-                for _ in engine.run(self._frames, self._inputs):
-                    pass
+            for _ in engine.run(self._frames, self._inputs):
+                pass
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
         closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))

@@ -6,8 +6,7 @@ Nothing is decided here. The rules are in `agents.rules`, and the flow of all ot
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import compress
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -24,7 +23,6 @@ from quorum.agents.bulk.layout import (
     Answers,
     Arrays,
     Ask,
-    Note,
     NoteBuffer,
     Notes,
     Record,
@@ -101,10 +99,10 @@ class BulkDesk(ABC):
         self._may_apply_answers = False
         self._answers = Answers(np.full((1, len(Ask._fields)), NEVER), np.zeros((1, len(Shown._fields))))
         count = len(self.book.instruments)
-        notes = np.zeros((MAX_NOTES, len(Note._fields)), np.int64)
+        notes = np.zeros((MAX_NOTES, 4), np.int64)
         self._room = NoteBuffer(notes, np.zeros((MAX_NOTES, count)), *np.zeros((2, MAX_NOTES, count), np.int64))
         self.notes = self._no_notes = self._noted(0)
-        """Clock ticks that the last scan handled between rows. The next scan overwrites the arrays."""
+        """Clock ticks that the last scan handled between rows. The next scan overwrites `seen_at` and `regimes`."""
         self.offset = 0
         """What to add to the row of a note to get its `Observation.position`."""
         self.has_asked = False
@@ -190,27 +188,27 @@ class BulkDesk(ABC):
         self.notes, self.has_asked = self._no_notes, False
         if noted:
             self.notes, self.offset = self._noted(noted), self.outcomes.excursions.queued - stop
-            if self.notes.ticks[-1].at >= day_at:
-                self.breakers.begin_day(self.notes.ticks[-1].at)
-            self.has_asked = self._applies_answers and any(tick.bits & ASKED for tick in self.notes.ticks)
+            if self.notes.times[-1] >= day_at:
+                self.breakers.begin_day(self.notes.times[-1])
+            self.has_asked = self._applies_answers and any(bits & ASKED for bits in self.notes.bits)
         return stop
 
     def _noted(self, count: int) -> Notes:
         """Return the first `count` notes."""
         ticks, prices, seen_at, regimes = self._room
-        return Notes(list(map(Note._make, ticks[:count].tolist())), prices[:count], seen_at[:count], regimes[:count])
+        rows, times, bits, asked = ticks[:count].T.tolist()
+        return Notes(rows, times, bits, asked, prices[:count].copy(), seen_at[:count], regimes[:count])
 
-    def mark(self, seqs: Sequence[int]) -> MarkedSpan | None:
+    def mark(self, seqs: list[int]) -> MarkedSpan | None:
         """Apply the last scan's ticks that mark equity, if it has any. `seqs` has the journal position of all ticks."""
-        ticks, prices = self.notes.ticks, self.notes.prices.tolist()
+        times, prices = self.notes.times, self.notes.prices
         if self.has_asked:
-            marks = [tick.bits & MARKED for tick in ticks]
-            ticks, seqs, prices = list(compress(ticks, marks)), list(compress(seqs, marks)), [*compress(prices, marks)]
-        if not ticks:
+            marks = [n for n, bits in enumerate(self.notes.bits) if bits & MARKED]
+            times, seqs, prices = [times[n] for n in marks], [seqs[n] for n in marks], prices[marks]
+        if not times:
             return None
-        times = [tick.at for tick in ticks]
         accounts = self.portfolio.mark(market_id(self.book.name, "clock", times[-1]), times[-1])
-        span = MarkedSpan(accounts, times, list(seqs), prices)
+        span = MarkedSpan(accounts, times, seqs, prices)
         if not self.has_asked:
             self._seen.add_skipped(span)
             self._look_ahead()
@@ -239,11 +237,12 @@ class BulkDesk(ABC):
 
     def finish_questions(self, skipped_span: SkippedSpan, votes: Mapping[int, ConsensusReached]) -> None:
         """Record the results of the questions that the last scan applied: `votes` has the last vote by instrument."""
-        ticks = self.notes.ticks
-        if ticks[-1].asked > self.asked:
+        notes = self.notes
+        if notes.asked[-1] > self.asked:
             self.breakers.state.failed_votes = 0
-            self.asked = ticks[-1].asked
-        self.analysts.state.due = max(tick.at for tick in ticks if tick.bits & ASKED) + self.analysts.every
+            self.asked = notes.asked[-1]
+        asked_at = max(at for at, bits in zip(notes.times, notes.bits, strict=True) if bits & ASKED)
+        self.analysts.state.due = asked_at + self.analysts.every
         for k, vote in votes.items():
             self.strategy.state.votes[k] = vote
         self.strategy.state.due = min(self.strategy.state.until.tolist())

@@ -110,23 +110,11 @@ class Record(NamedTuple):
     """Strategy: lifetime of a bias, in ns."""
 
 
-class Note(NamedTuple):
-    """A clock tick that a scan handled between rows."""
-
-    row: int
-    """Index of the row after the tick."""
-    at: int
-    bits: int
-    """MARKED, ASKED or both."""
-    asked: int
-    """Index of the next recorded question after the tick."""
-
-
 class NoteBuffer(NamedTuple):
     """Room for the notes of one scan."""
 
     ticks: Ints
-    """int64[notes, 4]: see Note."""
+    """int64[notes, 4]: the first four fields of Notes."""
     prices: Floats
     """See Notes."""
     seen_at: Ints
@@ -138,7 +126,13 @@ class NoteBuffer(NamedTuple):
 class Notes(NamedTuple):
     """Clock ticks that a scan handled between rows, in order."""
 
-    ticks: list[Note]
+    rows: list[int]
+    """Index of the row after each tick."""
+    times: list[int]
+    bits: list[int]
+    """MARKED, ASKED or both."""
+    asked: list[int]
+    """Index of the next recorded question after each tick."""
     prices: Floats
     """float64[notes, instruments]: last prices at each tick."""
     seen_at: Ints

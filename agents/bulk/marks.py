@@ -8,8 +8,9 @@ from itertools import repeat
 
 import msgspec
 
+from quorum.agents.frame import Floats
 from quorum.agents.portfolio import Accounts
-from quorum.agents.rules.money import add, exact, multiply
+from quorum.agents.rules.money import ONE, add, exact, multiply
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked, clock_tick
 
@@ -20,8 +21,8 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
     accounts: Accounts
     times: list[int]
     seqs: list[int]
-    prices: list[list[float]]
-    """Last prices at each tick, by instrument."""
+    prices: Floats
+    """float64[ticks, instruments]: last prices at each tick."""
 
     @property
     def entries(self) -> int:
@@ -35,13 +36,14 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
     def events(self) -> Iterator[tuple[ClockTicked, EquityMarked]]:
         """Yield each tick with its mark."""
         marked = self.accounts.marked
-        for tick, prices in zip(self.journaled(), self.prices, strict=True):
+        for tick, prices in zip(self.journaled(), self.prices.tolist(), strict=True):
             yield tick, marked(tick, prices)
 
-    def equities(self) -> list[Decimal]:
-        """Return the equity of each mark, at a quarter of the cost of its events."""
-        equities = [self.accounts.cash] * len(self.times)
+    def equities(self) -> Iterator[Decimal]:
+        """Return the equity of each mark, at a fifth of the cost of its events."""
+        equities: Iterator[Decimal] = repeat(self.accounts.cash, len(self.times))
         for k, quantity, _, multiplier in self.accounts.held:
-            units = map(multiply, [exact(prices[k]) for prices in self.prices], repeat(multiplier))
-            equities = list(map(add, equities, map(multiply, repeat(quantity), units)))
+            prices = map(exact, self.prices[:, k].tolist())
+            units = prices if multiplier == ONE else map(multiply, prices, repeat(multiplier))
+            equities = map(add, equities, map(multiply, repeat(quantity), units))
         return equities

@@ -150,16 +150,16 @@ class AppliedQuestions:
         For `offset`, see `BulkDesk`.
         """
         self._answers, self._seqs, self._offset = answers, seqs, offset
-        self._notes = Notes(notes.ticks, notes.prices.copy(), notes.seen_at.copy(), notes.regimes.copy())
-        self._ends = [asked, *(tick.asked for tick in notes.ticks)]
+        self._notes = notes._replace(seen_at=notes.seen_at.copy(), regimes=notes.regimes.copy())
+        self._ends = [asked, *notes.asked]
         """The `n`-th tick asks the questions from the `n`-th of these indexes to the next."""
-        self.entries = len(notes.ticks) + answers.models * (self._ends[-1] - asked)
+        self.entries = len(seqs) + answers.models * (self._ends[-1] - asked)
 
     @property
     def last_at(self) -> int:
         """Time of the last entry."""
         answered: list[int] = self._answers.answers.asks[self._ends[-2] : self._ends[-1], _LAST_AT].tolist()
-        return max([self._notes.ticks[-1].at, *answered])
+        return max([self._notes.times[-1], *answered])
 
     def votes(self) -> dict[int, ConsensusReached]:
         """Return the last vote on each instrument, by its index."""
@@ -197,12 +197,12 @@ class AppliedQuestions:
                     log.derived(outcome)
 
     def _round(self, n: int) -> Round:
-        return self._answers.round(self._notes.ticks[n].at, self._seqs[n], self._ends[n], self._ends[n + 1])
+        return self._answers.round(self._notes.times[n], self._seqs[n], self._ends[n], self._ends[n + 1])
 
     def _observed(self, n: int, tick: ClockTicked, answers: Iterable[Verdict | Vote]) -> Iterator[Observation]:
         """Yield the `n`-th tick and these answers to it, with the market data at that time."""
         notes, index_of = self._notes, self._answers.index_of
-        prices, seen_at, position = notes.prices[n], notes.seen_at[n], notes.ticks[n].row + self._offset
+        prices, seen_at, position = notes.prices[n], notes.seen_at[n], notes.rows[n] + self._offset
         yield Observation(tick, prices, seen_at, 0, position)
         for event in answers:
             yield Observation(event, prices, seen_at, notes.regimes.item(n, index_of[event.instrument]), position)

@@ -241,20 +241,22 @@ _RULES: dict[OrderType, Callable[[BuyerView], Hit | None]] = {
 }
 
 
-def tightened(bounds: Bounds, order: Working) -> Bounds:
-    """Return an instrument's bounds, tightened to the price at which this resting order may start to trade."""
-    level, order_type = order.level, order.request.order_type
+def tightened(bounds: Bounds, resting: list[Working]) -> Bounds:
+    """Return an instrument's bounds, tightened to the prices at which these resting orders may start to trade."""
     buy_below, sell_below, buy_above, sell_above = bounds
-    if order_type == "stop":
-        if order.request.side == "buy":
-            return Bounds(buy_below, sell_below, min(buy_above, level), sell_above)
-        return Bounds(buy_below, max(sell_below, level), buy_above, sell_above)
-    passed = order_type == "limit"  # touching a limit does not fill it
-    if order.request.side == "buy":
-        level = nextafter(level, -inf) if passed else level
-        return Bounds(max(buy_below, level), sell_below, buy_above, sell_above)
-    level = nextafter(level, inf) if passed else level
-    return Bounds(buy_below, sell_below, buy_above, min(sell_above, level))
+    for order in resting:
+        level, order_type, buys = order.level, order.request.order_type, order.request.side == "buy"
+        if order_type == "limit":  # touching a limit does not fill it
+            level = nextafter(level, -inf if buys else inf)
+        if order_type == "stop" and buys:
+            buy_above = min(buy_above, level)
+        elif order_type == "stop":
+            sell_below = max(sell_below, level)
+        elif buys:
+            buy_below = max(buy_below, level)
+        else:
+            sell_above = min(sell_above, level)
+    return Bounds(buy_below, sell_below, buy_above, sell_above)
 
 
 class Seen(NamedTuple):

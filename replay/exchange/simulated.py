@@ -124,6 +124,7 @@ class SimulatedExchange:
     def _refresh(self, index: int) -> None:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
         wake_at, (due, bounds) = NEVER, self._clearing.watched.get(index, (NEVER, UNBOUNDED))
+        resting = []
         for order in self._working[index]:
             if order.ends_at < due and not order.awaits_row:
                 due = order.ends_at
@@ -133,7 +134,8 @@ class SimulatedExchange:
                 if order.active_at < wake_at:  # noqa: PLR1730
                     wake_at = order.active_at
             else:
-                bounds = tightened(bounds, order)
+                resting.append(order)
+        bounds = tightened(bounds, resting) if resting else bounds
         self.watch.wake_at[index] = wake_at
         if bounds != self._tight[index]:
             self._tight[index], self.watch.bounds[index] = bounds, tuple(bounds)  # numpy reads a plain tuple faster

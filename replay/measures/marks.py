@@ -6,6 +6,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import reduce
+from itertools import islice
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -66,7 +67,7 @@ def marks_of(
         at = max(rows[-1][0], priced.last, start + 1)
         rows.append((at, *_closing(rows[-1], unmarked, _notionals(book, positions, closes))))
     times, *amounts = zip(*rows, strict=True)
-    kept, columns = _columns(times, amounts, priced)
+    kept, columns = _columns(times, [map(float, each) for each in amounts], priced)
     return Marks(kept, *columns)
 
 
@@ -79,7 +80,7 @@ def equity_of(
 ) -> tuple[Ints, Floats]:
     """Return only the times and the equity of `marks_of`. This needs no events for the marks that scans passed."""
     start = max(first_clock, priced.first)
-    times, equity = [start], [book.cash]
+    times, equity = [start], [float(book.cash)]
     positions: dict[str, PositionChanged] = {}
     unmarked = None
     for e in events:
@@ -89,23 +90,23 @@ def equity_of(
         at, values = (e.times, e.equities()) if isinstance(e, MarkedSpan) else ([e.observed_at], [e.equity])
         if (first := bisect_right(at, start)) < len(at):
             times += at[first:]
-            equity += values[first:]
+            equity += map(float, islice(values, first, None))
             unmarked = None
     if unmarked:
         times.append(max(times[-1], priced.last, start + 1))
-        equity.append(reduce(add, _notionals(book, positions, closes), unmarked.cash))
+        equity.append(float(reduce(add, _notionals(book, positions, closes), unmarked.cash)))
     kept, (column,) = _columns(times, [equity], priced)
     return kept, column
 
 
-def _columns(at: Sequence[int], amounts: Iterable[Sequence[Decimal]], priced: Priced) -> tuple[Ints, list[Floats]]:
+def _columns(at: Sequence[int], amounts: Iterable[Iterable[float]], priced: Priced) -> tuple[Ints, list[Floats]]:
     """Return the last mark of each time as columns, with the last of all moved back to the last price."""
     times = np.array(at, np.int64)
     is_last = np.append(np.diff(times) > 0, True)
     times = times[is_last]
     if len(times) > 1 and times[-2] < priced.last < times[-1]:
         times[-1] = priced.last
-    return times, [np.fromiter(map(float, column), np.float64)[is_last] for column in amounts]
+    return times, [np.fromiter(column, np.float64)[is_last] for column in amounts]
 
 
 def _notionals(book: Book, positions: Mapping[str, PositionChanged], closes: Mapping[str, float]) -> Iterator[Decimal]:

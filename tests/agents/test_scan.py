@@ -21,7 +21,7 @@ from quorum.schemas.base import Event, market_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.control import ClockTicked, clock_tick
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.agents.answers import accepted, filled, verdict
@@ -43,10 +43,8 @@ class Host:
         self.seq = 0
         self.apply(self.clock(int(self.frame.observed_at[0])))
 
-    def clock(self, now: int, seq: int = 0) -> ClockTicked:
-        name = self.desk.book.name
-        clock = market_id(name, "clock", now)
-        return ClockTicked(id=clock, key=name, book=name, seq=seq, occurred_at=now, observed_at=now)
+    def clock(self, now: int) -> ClockTicked:
+        return clock_tick(self.desk.book.name, now, 0)
 
     def apply(self, event: Event) -> None:
         self.seq += 1
@@ -69,10 +67,10 @@ class Host:
     def record_marks(self, lo: int, stop: int) -> None:
         """Journal the marks noted by a scan of rows [lo, stop)."""
         marks = self.desk.notes
-        if span := self.desk.mark([self.seq + tick.row - lo + i for i, tick in enumerate(marks.ticks, 1)]):
-            assert span.equities() == [mark.equity for _, mark in span.events()]
+        if span := self.desk.mark([self.seq + row - lo + i for i, row in enumerate(marks.rows, 1)]):
+            assert list(span.equities()) == [mark.equity for _, mark in span.events()]
             self.journal += [(tick.seq, encode(event)) for tick, mark in span.events() for event in (tick, mark)]
-        self.seq += stop - lo + len(marks.ticks)
+        self.seq += stop - lo + len(marks.rows)
 
 
 def run_tick_by_tick(book: Book, frame: Frame) -> Host:
@@ -98,7 +96,7 @@ def run_with_scans(book: Book, frame: Frame, random: Random) -> Host:
         until = desk.loud_due + 1 if desk.loud_due < NEVER else NEVER
         stop = desk.scan_and_note(frame, lo, hi, until, no_venue(book))
         host.record_marks(lo, stop)
-        if stop < hi and times[stop] < until and len(desk.notes.ticks) < MAX_NOTES:
+        if stop < hi and times[stop] < until and len(desk.notes.rows) < MAX_NOTES:
             host.apply_row(stop)
             stop += 1
         lo = stop

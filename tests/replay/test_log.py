@@ -33,11 +33,12 @@ def feed(log: Log, events: list[tuple[str, Event]] = EVENTS) -> None:
         (log.journal if file == JOURNAL else log.derived)(event)
 
 
-@pytest.mark.parametrize("block_lines", [1, 7, 4096])
+@pytest.mark.parametrize(("batch_events", "block_bytes"), [(1, 1), (7, 5_000), (4096, 1)])
 def test_block_size_does_not_change_the_log_or_its_digest(
-    block_lines: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    batch_events: int, block_bytes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(log_module, "BLOCK_LINES", block_lines)
+    monkeypatch.setattr(log_module, "BATCH_EVENTS", batch_events)
+    monkeypatch.setattr(log_module, "BLOCK_BYTES", block_bytes)
     log, memory = FileLog(tmp_path), MemoryLog()
     feed(log)
     feed(memory)
@@ -46,7 +47,8 @@ def test_block_size_does_not_change_the_log_or_its_digest(
 
 
 def test_a_full_disk_raises_and_stops_all_further_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "BLOCK_LINES", 1)
+    monkeypatch.setattr(log_module, "BATCH_EVENTS", 1)
+    monkeypatch.setattr(log_module, "BLOCK_BYTES", 1)
     (tmp_path / "log").mkdir()
     (tmp_path / "log" / "journal.jsonl").symlink_to("/dev/full")
     log = FileLog(tmp_path)

@@ -16,7 +16,7 @@ import orjson
 
 from quorum.connectors.alerts import routes
 from quorum.connectors.alerts.message import Message
-from quorum.connectors.alerts.transports import MailServer, SnsTopic, request, url_in
+from quorum.connectors.alerts.transports import MailServer, SnsTopic, in_time, request, url_in
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, sign
 from quorum.connectors.keys import secret_in
 from quorum.schemas.errors import QuorumError, SecretError
@@ -33,7 +33,7 @@ def open_channels(settings: routes.Routes) -> dict[str, Channel]:
     channels = {}
     for name, each in settings.channels.items():
         try:
-            channels[name] = open_channel(each)
+            channels[name] = in_time(open_channel(each))
         except QuorumError as error:
             raise QuorumError(f"channel {name}: {error}") from None
     return channels

@@ -1,15 +1,15 @@
-"""Sends bytes over HTTP, SMTP and SNS: one attempt, bounded in time. Errors never contain an address or a secret."""
+"""Sends bytes over HTTP, SMTP and SNS: one attempt each. Errors never contain an address or a secret."""
 
 from __future__ import annotations
 
 import smtplib
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from email.message import EmailMessage
 from http.client import HTTPException
 from logging import getLogger
-from typing import Any
+from typing import Any, ParamSpec
 from urllib.error import HTTPError, URLError
 from urllib.parse import unquote, urlsplit
 from urllib.request import HTTPRedirectHandler, Request, build_opener
@@ -17,10 +17,16 @@ from urllib.request import HTTPRedirectHandler, Request, build_opener
 from quorum.connectors.feeds.http import retry_delay_s
 from quorum.connectors.keys import Origin, origin_of, secret_in
 from quorum.connectors.models import aws
+from quorum.connectors.models.deadline import Calls
+from quorum.connectors.models.provider import CallError
 from quorum.schemas.errors import QuorumError, SecretError
 
 TIMEOUT_S = 10.0
+"""Limit on each read and write."""
+ATTEMPT_S = 30.0
+"""Limit on a whole attempt. A server that answers byte by byte never reaches `TIMEOUT_S`."""
 log = getLogger("quorum.alerts")
+P = ParamSpec("P")
 
 
 class DeliveryError(QuorumError):
@@ -29,6 +35,19 @@ class DeliveryError(QuorumError):
     def __init__(self, reason: str, retry_after_s: float = 0.0) -> None:
         super().__init__(reason)
         self.retry_after_s = retry_after_s
+
+
+def in_time(send: Callable[P, None]) -> Callable[P, None]:
+    """Return `send` with a deadline: it raises DeliveryError after ATTEMPT_S, whatever the server does."""
+    calls: Calls[None] = Calls()
+
+    def attempt(*arguments: P.args, **named: P.kwargs) -> None:
+        try:
+            calls.run(lambda: send(*arguments, **named), ATTEMPT_S)
+        except CallError as error:
+            raise DeliveryError(error.detail) from None
+
+    return attempt
 
 
 class _NoRedirect(HTTPRedirectHandler):

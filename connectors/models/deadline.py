@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Calls(Generic[T]):
-    """Runs the calls to one model."""
+    """Runs the calls to one service."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -47,7 +47,7 @@ class Calls(Generic[T]):
                 self._abandoned -= finished.is_set()
                 finished.set()
 
-        threading.Thread(target=work, name="model call", daemon=True).start()
+        threading.Thread(target=work, name="call", daemon=True).start()
         try:
             result = done.get(timeout=within_s)
         except Empty:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.calendar import calendars
+from quorum.connectors.alerts.routes import Routes
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
@@ -169,3 +170,10 @@ class Incidents:
             else:
                 self._outbox.resolve(name, since)
         self._changed_at = {name: since for name, since in self._changed_at.items() if now - since < self._grace_ns}
+
+
+def misrouted(routes: Routes, known: Collection[str]) -> Iterator[Problem]:
+    """Yield the books that routes name but that are not `known`. A typing error would silence a book's alerts."""
+    for name in sorted({name for route in routes.routes for name in route.books}.difference(known)):
+        text = f"a route names book {name}, which this cluster does not have; correct the routes file, or add the book"
+        yield Problem(f"route/{name}", "channel", "warning", text)

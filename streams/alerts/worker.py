@@ -27,7 +27,7 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.notices import NoticeQueued, Severity
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.alerts import lake
-from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem
+from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
 from quorum.streams.alerts.courier import PENDING, Courier, Dispatch, delivering
 from quorum.streams.alerts.events import report
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox
@@ -104,6 +104,7 @@ class Alerter:
                     now, known = time.time_ns(), outbox.open_incidents()
                     problems = list(self._conditions.problems(registry.books, known, now))
                     problems += [*self._role_problems(cluster, known), *self._failing(couriers, outbox)]
+                    problems += misrouted(routes, {book.name for book in registry.books} | registry.retired)
                     incidents.update(problems, now)
                     self._beat(couriers)
                     checked_at = time.monotonic()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import html
 import json
+import threading
 from base64 import b64encode
 from collections.abc import Iterator
 from datetime import datetime
@@ -16,7 +17,7 @@ import msgspec
 import pytest
 import yaml
 
-from quorum.connectors.alerts import channels
+from quorum.connectors.alerts import channels, transports
 from quorum.connectors.alerts.message import KINDS, Message, defused, message_of
 from quorum.connectors.alerts.routes import AnyChannel, QuietHours, Routes, load_routes
 from quorum.connectors.alerts.transports import DeliveryError
@@ -162,6 +163,17 @@ def test_a_refusal_or_redirect_is_a_failure_that_hides_the_address(
     with pytest.raises(DeliveryError, match=f"^the server answered with status {status}$") as error:
         send(**HOOK)
     assert (error.value.retry_after_s, len(http.received)) == (wait_s, 1)
+
+
+def test_an_attempt_ends_in_time_although_no_read_times_out(
+    http: HttpReceiver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transports, "ATTEMPT_S", 0.2)
+    hold = http.holds["/s3cret"] = threading.Event()
+    routes = msgspec.convert({"channels": {"a": HOOK}, "routes": [{"to": ["a"]}]}, Routes)
+    with pytest.raises(DeliveryError, match=r"^no whole answer within 0\.2 s$"):
+        channels.open_channels(routes)["a"](MESSAGE)
+    hold.set()
 
 
 def test_email_has_a_fixed_id_and_sends_its_password_only_over_tls(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -36,7 +36,7 @@ from quorum.schemas.events.operations import (
     RecordRefused,
 )
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.streams.alerts.conditions import Conditions, Incidents
+from quorum.streams.alerts.conditions import Conditions, Incidents, misrouted
 from quorum.streams.alerts.courier import Courier, Dispatch
 from quorum.streams.alerts.events import kind_of, report
 from quorum.streams.alerts.lake import LakeLag
@@ -168,12 +168,21 @@ def test_a_message_that_is_always_refused_blocks_no_other_and_is_kept(error: Exc
     assert world.texts == ["one", "two", "poison"]
 
 
-def test_a_channel_is_left_alone_for_as_long_as_it_asks() -> None:
+@pytest.mark.parametrize(("asked_s", "waited_s"), [(100, 100), (86_400, 300)])
+def test_a_channel_is_left_alone_for_as_long_as_it_asks_up_to_five_minutes(asked_s: int, waited_s: int) -> None:
     world = World()
-    world.refuses["one"] = DeliveryError("slow down", retry_after_s=100)
+    world.refuses["one"] = DeliveryError("slow down", retry_after_s=asked_s)
     world.deliver(alert("one"))
     world.refuses.clear()
-    assert (len(world.run(95)), len(world.run(5))) == (0, 1)
+    assert (len(world.run(waited_s - 5)), len(world.run(5))) == (0, 1)
+
+
+def test_a_route_for_an_unknown_book_is_reported_through_that_route_too() -> None:
+    channels = {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_URL"}}
+    routes = msgspec.convert({"channels": channels, "routes": [{"to": ["a"], "books": ["btc", "eht"]}]}, Routes)
+    (problem,) = misrouted(routes, {"btc", "eth"})
+    assert "names book eht" in problem.text
+    assert routes.channels_for(notice_of("", problem.kind, problem.severity, problem.text, at=1)) == ("a",)
 
 
 def breaker(kind: type[Event], seq: int, rule: str = "drawdown") -> Event:

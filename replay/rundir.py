@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from functools import reduce
+from itertools import chain
 from operator import or_
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -117,12 +118,12 @@ class RunDir:
         return "full" if JOURNAL in names or not names.issuperset(DECISION_INPUTS) else "decisions"
 
     def events(self, topic: str, *types: type[E]) -> Iterator[E]:
-        """Yield the events of these types in `log/TOPIC.jsonl`, in order; none if there is no such file.
+        """Return the events of these types in `log/TOPIC.jsonl`, in order; none if there is no such file.
 
         A log of decisions has no journal. Its inputs are read instead, one topic after the other.
         """
         heads = _heads(types)
-        yield from self._decoded(topic, types, (line for line in self._lines(topic) if line.startswith(heads)))
+        return self._decoded(topic, types, (line for line in self._lines(topic) if line.startswith(heads)))
 
     def pick(self, topic: str, ids: Collection[str], *types: type[E]) -> dict[str, E]:
         """Return the events of these types whose id is in `ids`, by id."""
@@ -165,18 +166,20 @@ class RunDir:
         }
 
     def _lines(self, topic: str) -> Iterator[bytes]:
+        return chain.from_iterable(map(file_lines, self._files(topic)))
+
+    def _files(self, topic: str) -> Iterator[Path]:
         if not (self.root / "log").is_dir():
             raise ArchiveError(f"{self.root}: not the folder of a run: it has no log/ folder")
         for name in DECISION_INPUTS if topic == JOURNAL and self.log_mode() == "decisions" else (topic,):
             path = self.root / "log" / f"{name}.jsonl"
             if path.exists():
-                yield from file_lines(path)
+                yield path
 
     def _decoded(self, topic: str, types: tuple[type[E], ...], lines: Iterable[bytes]) -> Iterator[E]:
         decoder = cast("msgspec.json.Decoder[E]", msgspec.json.Decoder(cast("Any", reduce(or_, types))))
         try:
-            for line in lines:
-                yield decoder.decode(line)
+            yield from map(decoder.decode, lines)
         except UNREADABLE as error:
             path = self.root / "log" / f"{topic}.jsonl"
             raise ArchiveError(f"{path}: contains an invalid event ({error}); the file may be truncated") from None

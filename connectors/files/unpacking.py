@@ -12,6 +12,7 @@ import io
 import zlib
 from collections.abc import Iterator
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, cast
 
@@ -23,6 +24,7 @@ MAX_RATIO = 100
 FREE_BYTES = 256 << 20
 """Any file may expand to this size, regardless of its ratio."""
 MAX_LINE_BYTES = 16 << 20
+BLOCK_BYTES = 64 << 10
 
 
 def check_unpacked(place: object, size: int, packed: int) -> None:
@@ -65,11 +67,28 @@ def lines(stream: BinaryIO, place: object, max_bytes: int = MAX_LINE_BYTES) -> I
     """Yield the lines of a stream with their line ends. Raises ArchiveError if a line exceeds `max_bytes`."""
     for number, line in enumerate(iter(partial(stream.readline, max_bytes + 1), b""), 1):
         if len(line) > max_bytes:
-            raise ArchiveError(f"{place}: line {number:,} has more than {max_bytes:,} bytes")
+            raise _too_long(place, number, max_bytes)
         yield line
 
 
 def file_lines(path: Path) -> Iterator[bytes]:
-    """Yield the `lines` of a file. The default buffer would take a system call for every few lines of a log."""
-    with path.open("rb", buffering=1 << 20) as file:
-        yield from lines(file, path)
+    """Return the `lines` of a file. They are split in blocks, so that no Python code runs for each."""
+    return chain.from_iterable(_blocks(path))
+
+
+def _blocks(path: Path) -> Iterator[list[bytes]]:
+    count = 0
+    with path.open("rb") as file:
+        while block := file.read(BLOCK_BYTES):
+            whole = io.BytesIO(block).readlines()
+            if not whole[-1].endswith(b"\n"):
+                whole[-1] += file.readline(MAX_LINE_BYTES)
+            count += len(whole)
+            if len(whole[-1]) > MAX_LINE_BYTES:  # the others are shorter than a block
+                yield whole[:-1]
+                raise _too_long(path, count, MAX_LINE_BYTES)
+            yield whole
+
+
+def _too_long(place: object, number: int, max_bytes: int) -> ArchiveError:
+    return ArchiveError(f"{place}: line {number:,} has more than {max_bytes:,} bytes")

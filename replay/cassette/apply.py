@@ -40,10 +40,11 @@ from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import ClockTicked, clock_tick
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
-from quorum.schemas.events.verdicts import NOTHING, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import NOTHING, PricePart, VerdictRequested
 
 REQUESTS = "verdict-requests"
 Vote = ConsensusReached | ConsensusFailed
+_VOTES = frozenset((ConsensusReached, ConsensusFailed))
 _INSTRUMENT, _BIAS, _LAST_AT = (Ask._fields.index(name) for name in ("instrument", "bias", "last_at"))
 _NEVER_ASKED = Ask(*[NEVER] * len(Ask._fields)), Shown(*[0.0] * len(Shown._fields))
 
@@ -183,18 +184,19 @@ class AppliedQuestions:
     def write(self, log: Log, span: MarkedSpan | None, outcomes: Outcomes) -> None:
         """Log all events, the equity marks of `span`, and the outcomes that they lead to."""
         marks = {tick.seq: marked for tick, marked in span.events()} if span else {}
-        for n, seq in enumerate(self._seqs):
+        journal, derived = log.journal, log.derived
+        for n in range(len(self._seqs)):
             tick, requests, answers = self._round(n)
-            log.journal(tick)
+            journal(tick)
             for request in requests:
-                log.derived(request)
+                derived(request)
             for event in answers:
-                (log.journal if type(event) in (VerdictGiven, VerdictFailed) else log.derived)(event)
-            if seq in marks:
-                log.derived(marks[seq])
+                (derived if type(event) in _VOTES else journal)(event)
+            if tick.seq in marks:
+                derived(marks[tick.seq])
             for observation in self._observed(n, tick, filter(predicts, answers)):
                 for outcome in outcomes.record(observation):
-                    log.derived(outcome)
+                    derived(outcome)
 
     def _round(self, n: int) -> Round:
         return self._answers.round(self._notes.times[n], self._seqs[n], self._ends[n], self._ends[n + 1])

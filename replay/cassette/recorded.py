@@ -31,6 +31,7 @@ Key = tuple[str, str, str]
 NO_ANSWERS = frozenset({"not_recorded", "over_budget"})
 """Failure reasons that mean that no model was asked."""
 _TYPES = frozenset({"VerdictGiven", "VerdictFailed"})
+_GIVEN = b'{"type":"VerdictGiven",'
 
 
 class _Head(msgspec.Struct):
@@ -122,7 +123,7 @@ class RecordedVerdicts:
 
     def add(self, place: str, verdict: Verdict) -> None:
         """Add a verdict. Raises ArchiveError, with its position, if it contradicts another or has no prompt digest."""
-        if isinstance(verdict, VerdictFailed) and verdict.reason in NO_ANSWERS:
+        if type(verdict) is VerdictFailed and verdict.reason in NO_ANSWERS:
             return
         if not verdict.prompt_sha256:
             raise ArchiveError(
@@ -162,8 +163,9 @@ def verdicts_of(entries: Iterable[tuple[str, Event]]) -> Iterator[tuple[str, Ver
 
 
 def _of_journal(path: Path) -> Iterator[tuple[str, Verdict]]:
+    name = str(path)
     for number, line in enumerate(file_lines(path), start=1):
-        place = f"{path}, line {number}"
+        place = f"{name}, line {number}"
         if not line.endswith(b"\n"):
             raise ArchiveError(f"{place}: the line is truncated; remove it, or use a complete journal")
         verdict = _verdict(place, line[:-1])
@@ -185,7 +187,7 @@ def _of_archive(root: Place) -> Iterator[tuple[str, Verdict]]:
 def _verdict(place: str, payload: bytes) -> Verdict | None:
     """Read one event. Return None if it is valid but not a verdict."""
     try:
-        if _head.decode(payload).type not in _TYPES:
+        if not payload.startswith(_GIVEN) and _head.decode(payload).type not in _TYPES:
             return None
         event = decode(payload)
     except (*UNREADABLE, RefusedError) as error:

@@ -17,7 +17,7 @@ from quorum.agents.features import PRICE
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
 from quorum.agents.rules.money import exact
-from quorum.schemas.base import Event, market_id
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.accounting import EquityMarked

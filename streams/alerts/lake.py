@@ -13,11 +13,11 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.alerts.conditions import Problem
 from quorum.streams.kafka.admin import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.settings import Kafka
 
 Place = tuple[str, int]
 INCIDENT = "lake"
-GROUP = "archiver"
 MAX_NAMED = 5
 log = getLogger("quorum.alerts")
 
@@ -55,7 +55,7 @@ def progress_of(kafka: Kafka, cluster: Cluster, assigned: Collection[Place]) -> 
     places = [(topics[name], n) for name, n in assigned if name in topics]
     if not places:
         return {}
-    query = ConsumerGroupTopicPartitions(kafka.name(GROUP))
+    query = ConsumerGroupTopicPartitions(kafka.name(ARCHIVER_GROUP))
     try:
         (answer,) = cluster.admin.list_consumer_group_offsets([query], request_timeout=REQUEST_TIMEOUT_S).values()
         committed = {(topics.get(at.topic), at.partition): at.offset for at in answer.result().topic_partitions}

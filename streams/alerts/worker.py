@@ -35,7 +35,7 @@ from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.membership import Membership
-from quorum.streams.kafka.permissions import WATCHED_GROUPS
+from quorum.streams.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
 from quorum.streams.kafka.reading import read_back, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
@@ -166,9 +166,9 @@ class Alerter:
             if group.members or group.state == ConsumerGroupState.EMPTY:
                 self._staffed.add(role)
             if not group.members and (role in self._staffed or f"role/{role}" in known):
-                severity: Severity = "warning" if role == "archiver" else "critical"
+                severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"
                 yield Problem(f"role/{role}", "worker", severity, f"the last {role} has stopped; start one")
-            if role == lake.GROUP:
+            if role == ARCHIVER_GROUP:
                 assigned = [
                     (at.topic, at.partition) for each in group.members for at in each.assignment.topic_partitions
                 ]

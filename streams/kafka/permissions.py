@@ -16,12 +16,13 @@ ROLES: tuple[Role, ...] = get_args(Role)
 TOPIC, GROUP, TRANSACTION = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID
 SHARED_GROUPS = ("reader", "registry", "watcher")
 """Groups without members. A client must name a group to read at all, and needs only the right to describe it."""
+ARCHIVER_GROUP = "archiver"
 GROUPS: dict[Role, tuple[str, ...]] = {
     "sequencer": ("sequencer", "sequencer-inputs", "sequencer-commands"),
     "desk": ("desk",),
     "gateway": ("gateway",),
     "executor": ("executor", "executor-inputs"),
-    "archiver": ("archiver",),
+    "archiver": (ARCHIVER_GROUP,),
     "alerts": ("alerts",),
     "bars": ("bars-positions",),
     "sentiment": ("sentiment-positions", "sentiment-comprehend"),
@@ -29,7 +30,7 @@ GROUPS: dict[Role, tuple[str, ...]] = {
     "operator": ("operator",),
 }
 """Consumer groups by role. A name that ends with a hyphen is a prefix, here and below."""
-WATCHED_GROUPS = ("gateway", "executor", "archiver")
+WATCHED_GROUPS = ("gateway", "executor", ARCHIVER_GROUP)
 """Groups that the alerts worker describes, to notice that their last member is gone."""
 TRANSACTIONS: dict[Role, tuple[str, ...]] = {
     "sequencer": ("sequencer-",),

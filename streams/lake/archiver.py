@@ -24,6 +24,7 @@ from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError, StoreError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.restore import record_of
 from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, locate
@@ -43,7 +44,6 @@ records are not, so small batches keep it from running."""
 POLL_S = 0.1
 REPORT_S = 1.0
 COMMIT_S = 10.0
-GROUP = "archiver"
 Place = tuple[str, int]
 """A topic's name on the cluster, and a partition."""
 log = getLogger("quorum.archiver")
@@ -77,9 +77,10 @@ class Archiver:
         Raises KafkaException if the cluster fails. An error in one partition or in the store stops no other partition:
         it is reported, and retried after a pause.
         """
-        self._health.probe(GROUP, lambda: "" if self._archivers else "no partition is assigned")
-        self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix=GROUP)
-        self._consumer = Consumer(self._kafka.member(GROUP, self._worker, "error") | {"enable.partition.eof": True})
+        self._health.probe(ARCHIVER_GROUP, lambda: "" if self._archivers else "no partition is assigned")
+        self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix=ARCHIVER_GROUP)
+        settings = self._kafka.member(ARCHIVER_GROUP, self._worker, "error")
+        self._consumer = Consumer(settings | {"enable.partition.eof": True})
         self._consumer.subscribe(
             list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
         )

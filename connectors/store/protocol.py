@@ -7,18 +7,19 @@ StoreError.
 from __future__ import annotations
 
 import os
-import re
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from pathlib import Path, PurePosixPath
-from stat import S_ISLNK, S_ISREG
+from io import FileIO
+from pathlib import Path
+from stat import S_ISREG
 from typing import NamedTuple, Protocol, TypeAlias
 
 from quorum.connectors.files.plain import is_inside
 from quorum.schemas.errors import StoreError
 
 S3_PREFIX = "s3://"
+_NO_NAMES = frozenset({"", ".", ".."})
 
 
 class Listed(NamedTuple):
@@ -72,7 +73,7 @@ class Store(Protocol):
 
 def checked(where: str, key: str) -> str:
     """Return the key unchanged. Raises StoreError if it is not valid in every kind of store."""
-    if not key or key.startswith("/") or re.search(r"(^|/)(\.\.?)?(/|$)", key):
+    if not _NO_NAMES.isdisjoint(key.split("/")):
         raise StoreError(f"{where}: {key!r} is not a valid object key")
     return key
 
@@ -105,7 +106,8 @@ class FolderStore:
 
     def get(self, key: str) -> bytes | None:
         try:
-            return self._file(key).read_bytes()
+            with self._opened(key) as file:
+                return file.read()
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -113,7 +115,7 @@ class FolderStore:
 
     def read(self, key: str, start: int, size: int) -> bytes:
         try:
-            with self._file(key).open("rb") as file:
+            with self._opened(key) as file:
                 return os.pread(file.fileno(), size, start)
         except OSError as error:
             raise self._failed(key, "read", error) from None
@@ -154,22 +156,18 @@ class FolderStore:
         return True
 
     def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
-        folder = PurePosixPath(prefix) if prefix.endswith("/") or not prefix else PurePosixPath(prefix).parent
-        found = []
-        for path in (self._root / folder).rglob("*"):
-            key = path.relative_to(self._root).as_posix()
-            if key.startswith(prefix) and key > after and (listed := self._listed(path)):
-                found.append(listed)
-        yield from sorted(found, key=lambda each: each.key.encode())
+        found = self._below(prefix[: prefix.rfind("/") + 1])
+        wanted = (listed for listed in found if listed.key.startswith(prefix) and listed.key > after)
+        yield from sorted(wanted, key=lambda each: each.key.encode())
 
     def folders(self, prefix: str) -> Names:
         return self.level(prefix)[0]
 
     def level(self, prefix: str) -> Level:
-        folder = self._root / prefix
-        below = sorted(folder.iterdir(), key=lambda path: path.name.encode()) if folder.is_dir() else []
-        names = [(self._inside(path) if path.is_symlink() else path).name for path in below if path.is_dir()]
-        return names, [listed for path in below if (listed := self._listed(path))]
+        below = sorted(self._entries(prefix), key=lambda entry: entry.name.encode())
+        folders = [entry for entry in below if entry.is_dir()]
+        names = [(self._inside(Path(entry)) if entry.is_symlink() else entry).name for entry in folders]
+        return names, [listed for entry in below if (listed := self._listed(prefix, entry))]
 
     def delete(self, key: str) -> None:
         try:
@@ -179,33 +177,55 @@ class FolderStore:
 
     def _path(self, key: str) -> Path:
         """Return an object's path. Raises StoreError if a link leads out of the store."""
-        return self._inside(self._root / checked(self.where, key))
+        return Path(self._place(key))
 
-    def _file(self, key: str) -> Path:
-        """Return the path of an object to read. Raises StoreError if it is not a regular file: reading a pipe would
-        never end.
-        """
-        path = self._path(key)
-        if not S_ISREG(path.stat().st_mode):
-            raise StoreError(f"{path}: is not a regular file")
-        return path
+    def _place(self, key: str) -> str:
+        """Return `_path` as a string, which is much faster. A path is resolved only if it has a link below the root."""
+        place, has_link = self.where, False
+        for name in checked(self.where, key).split("/"):
+            place = f"{place}/{name}"
+            has_link = has_link or os.path.islink(place)  # noqa: PTH114
+        return str(self._inside(Path(place))) if has_link else place
+
+    def _opened(self, key: str) -> FileIO:
+        """Open an object to read. Raises StoreError if it is not a regular file: reading a pipe would never end."""
+        place = self._place(key)
+        if not S_ISREG(os.stat(place).st_mode):  # noqa: PTH116
+            raise StoreError(f"{Path(place)}: is not a regular file")
+        return FileIO(place)
 
     def _inside(self, path: Path) -> Path:
         if not is_inside(self._root, path):
             raise StoreError(f"{path}: is a link to a place outside {self.where}; use that place itself")
         return path
 
-    def _listed(self, path: Path) -> Listed | None:
+    def _entries(self, folder: str) -> Sequence[os.DirEntry[str]]:
+        """Return what is in a folder, whose name ends with `/` or is empty; nothing if it does not exist."""
+        try:
+            with os.scandir(f"{self.where}/{folder}") as entries:
+                return [*entries]
+        except (FileNotFoundError, NotADirectoryError):
+            return []
+        except OSError as error:
+            raise self._failed(folder, "listed", error) from None
+
+    def _below(self, folder: str) -> Iterator[Listed]:
+        """Yield the objects at any depth below a folder. Links to folders are not followed."""
+        for entry in self._entries(folder):
+            if entry.is_dir(follow_symlinks=False):
+                yield from self._below(f"{folder}{entry.name}/")
+            elif listed := self._listed(folder, entry):
+                yield listed
+
+    def _listed(self, folder: str, entry: os.DirEntry[str]) -> Listed | None:
         """Return a file's listing, or None if it is not an object or has been deleted since its folder was read."""
         try:
-            state = path.lstat()
-            if S_ISLNK(state.st_mode):
-                state = self._inside(path).stat()
+            state = (self._inside(Path(entry)) if entry.is_symlink() else entry).stat()
         except FileNotFoundError:
             return None
-        if path.name.startswith(".") or not S_ISREG(state.st_mode):
+        if entry.name.startswith(".") or not S_ISREG(state.st_mode):
             return None
-        return Listed(path.relative_to(self._root).as_posix(), state.st_size, f"{state.st_mtime_ns}-{state.st_size}")
+        return Listed(folder + entry.name, state.st_size, f"{state.st_mtime_ns}-{state.st_size}")
 
     def _part(self, key: str) -> Path:
         path = self._path(key)

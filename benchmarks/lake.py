@@ -12,14 +12,13 @@ from __future__ import annotations
 import argparse
 import io
 import os
-import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from tempfile import mkdtemp
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 import msgspec
@@ -291,7 +290,6 @@ def compared(kafka: Kafka, bucket: str, folder: Path, count: int, usages: dict[s
 def measured(kafka: Kafka, folder: Path, count: int, *, quick: bool) -> bool:
     """Run the steps, print the results, and return whether all checks passed."""
     local = str(folder / "lake")
-    create_topics(kafka)
     began = time.monotonic()
     json_bytes = produce_ticks(kafka, count)
     OUT.print(f"{count:,} ticks produced in {time.monotonic() - began:,.0f} s")
@@ -315,6 +313,33 @@ def measured(kafka: Kafka, folder: Path, count: int, *, quick: bool) -> bool:
     return all(checks.values())
 
 
+def events_per_s(count: int = 2_000_000) -> tuple[float, float]:
+    """Return the ticks that one archiver writes to a folder per second, and per second of its processor time.
+
+    The first includes the archiver's start and the wait for its last segments. Exits if the lake is damaged.
+    """
+    with _broker(None) as (kafka, folder):
+        produce_ticks(kafka, count)
+        usage = archive(kafka, str(folder / "lake"), folder / "local.log", count)
+        if faults := verify(open_store(str(folder / "lake"))).faults:
+            raise SystemExit(f"the lake is damaged: {faults[0]}")
+    return count / usage.wall_s, count / usage.cpu_s
+
+
+@contextmanager
+def _broker(parent: Path | None) -> Iterator[tuple[Kafka, Path]]:
+    """Yield a new broker with the topics, and a temporary folder."""
+    if not TICKS.is_dir():
+        raise SystemExit(f"{TICKS} not found: this benchmark needs the recorded ticks")
+    with (
+        TemporaryDirectory(prefix="quorum-lake-", dir=parent) as folder,
+        Broker(Path(folder) / "kafka", short_lived=False) as broker,
+    ):
+        kafka = Kafka(bootstrap=broker.bootstrap, namespace="lake.")
+        create_topics(kafka)
+        yield kafka, Path(folder)
+
+
 def main() -> None:
     """Run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -322,16 +347,9 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="stop after the first archiver")
     parser.add_argument("--folder", type=Path, help="folder for temporary files, about 500 bytes per event")
     arguments = parser.parse_args()
-    if not TICKS.is_dir():
-        raise SystemExit(f"{TICKS} not found: this benchmark needs the recorded ticks")
-    folder = Path(mkdtemp(prefix="quorum-lake-", dir=arguments.folder))
-    try:
-        with Broker(folder / "kafka", short_lived=False) as broker:
-            kafka = Kafka(bootstrap=broker.bootstrap, namespace="lake.")
-            if not measured(kafka, folder, arguments.events, quick=arguments.quick):
-                raise SystemExit(1)
-    finally:
-        shutil.rmtree(folder)
+    with _broker(arguments.folder) as (kafka, folder):
+        if not measured(kafka, folder, arguments.events, quick=arguments.quick):
+            raise SystemExit(1)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -35,6 +36,7 @@ from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, pack
 from quorum.streams.lake.restore import restore
 
 BOOK = "bench"
+RECORDS, HOURS, EVERY_S = 565_000, 3.0, 10
 Partitions = dict[tuple[str, int], list[KafkaRecord]]
 
 
@@ -80,35 +82,50 @@ def compact_all(store: Store) -> None:
         compact(store, *place, [link.manifest for link in read_partition(store, *place).links], LATEST_NS)
 
 
-def main() -> None:
-    """Run the benchmark."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--records", type=int, default=565_000)
-    parser.add_argument("--hours", type=float, default=3.0, help="length of the session")
-    parser.add_argument("--every", type=int, default=10, help="seconds in a segment")
-    parser.add_argument("--compact", action="store_true", help="compact the lake first")
-    arguments = parser.parse_args()
+class Measured(NamedTuple):
+    """Size of a lake, and the time that its restore took."""
+
+    records: int
+    segments: int
+    transactions: int
+    wall_s: float
+    cpu_s: float
+
+
+def measure(
+    records: int = RECORDS, hours: float = HOURS, every_s: int = EVERY_S, *, compacted: bool = False
+) -> Measured:
+    """Write a session's lake, restore it to a new broker, and return the time. Exits if the records differ."""
     if not TICKS.is_dir():
         raise SystemExit(f"{TICKS} not found: this benchmark needs the recorded ticks")
     with TemporaryDirectory(prefix="quorum-restore-") as folder:
         store = FolderStore(Path(folder) / "lake")
-        partitions = session(arguments.records, round(arguments.hours * 3_600))
-        segments = write(store, partitions, arguments.every)
-        if arguments.compact:
+        partitions = session(records, round(hours * 3_600))
+        segments = write(store, partitions, every_s)
+        if compacted:
             compact_all(store)
         with Broker(Path(folder) / "kafka", short_lived=False) as broker:
             kafka = Kafka(bootstrap=broker.bootstrap, namespace="restored.")
             create_topics(kafka)
             began, cpu = time.monotonic(), time.process_time()
-            records = sum(partition.records for partition in restore(kafka, store))
+            restored = sum(partition.records for partition in restore(kafka, store))
             wall_s, cpu_s = time.monotonic() - began, time.process_time() - cpu
-            is_equal = digests(kafka) == {place: content_sha256(found) for place, found in partitions.items()}
-    print(f"{records:,} records in {segments:,} segments, with {len(partitions[JOURNAL, 0]):,} transactions")
-    print(
-        f"restored in {wall_s:.1f} s, {cpu_s:.1f} s of processor time; equal to the lake: {'yes' if is_equal else 'NO'}"
-    )
-    if not is_equal:
-        raise SystemExit(1)
+            if digests(kafka) != {place: content_sha256(found) for place, found in partitions.items()}:
+                raise SystemExit("the restored records differ from the lake's")
+    return Measured(restored, segments, len(partitions[JOURNAL, 0]), wall_s, cpu_s)
+
+
+def main() -> None:
+    """Run the benchmark."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--records", type=int, default=RECORDS)
+    parser.add_argument("--hours", type=float, default=HOURS, help="length of the session")
+    parser.add_argument("--every", type=int, default=EVERY_S, help="seconds in a segment")
+    parser.add_argument("--compact", action="store_true", help="compact the lake first")
+    arguments = parser.parse_args()
+    found = measure(arguments.records, arguments.hours, arguments.every, compacted=arguments.compact)
+    print(f"{found.records:,} records in {found.segments:,} segments, with {found.transactions:,} transactions")
+    print(f"restored in {found.wall_s:.1f} s, {found.cpu_s:.1f} s of processor time; equal to the lake")
 
 
 if __name__ == "__main__":

@@ -12,14 +12,12 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 
 from quorum.connectors.archive.folders import SCHEMAS
-from quorum.connectors.lake.layout import values_of
+from quorum.connectors.lake.rebuild import SIDES, Rebuilt, of_events, of_quotes, of_trades
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
-_SIDES = {"buy": 1, "sell": -1, "unknown": 0}
-_SIDE_NAMES = {code: name for name, code in _SIDES.items()}
 _INT64_MAX = 2**63 - 1
 
 
@@ -38,8 +36,8 @@ class Form(NamedTuple):
     schema: pa.Schema
     to_columns: Callable[[Sequence[Any]], EventColumns]
     """Converts events to columns."""
-    to_events: Callable[[pa.Table], Iterable[Event]]
-    """Converts columns to events."""
+    to_records: Callable[[pa.Table], Rebuilt]
+    """Converts columns to the records of their events."""
 
 
 def form_of(kind: str) -> Form | None:
@@ -105,48 +103,15 @@ def _trade_columns(events: Sequence[TradeTicked]) -> EventColumns:
             "number": numbers,
             "price": [event.price for event in events],
             "size": [event.size for event in events],
-            "side": [_SIDES[event.side] for event in events],
+            "side": [SIDES[event.side] for event in events],
         },
         exact,
     )
 
 
-def _trades(table: pa.Table) -> list[Event]:
-    rows = zip(*_lists(table, "key number occurred_at observed_at price size side"), strict=True)
-    return [
-        TradeTicked(
-            id=market_id(key, "trade", number),
-            key=key,
-            occurred_at=occurred_at,
-            observed_at=observed_at,
-            price=price,
-            size=size,
-            side=_SIDE_NAMES[side],  # type: ignore[arg-type]  # one of three words
-        )
-        for key, number, occurred_at, observed_at, price, size, side in rows
-    ]
-
-
 def _quote_columns(events: Sequence[QuoteTicked]) -> EventColumns:
     numbers, exact = _numbered(events, ["quote"] * len(events))
     return EventColumns(_times(events) | {"number": numbers} | _fields(events, "bid ask bid_size ask_size"), exact)
-
-
-def _quotes(table: pa.Table) -> list[Event]:
-    rows = zip(*_lists(table, "key number occurred_at observed_at bid ask bid_size ask_size"), strict=True)
-    return [
-        QuoteTicked(
-            id=market_id(key, "quote", number),
-            key=key,
-            occurred_at=occurred_at,
-            observed_at=observed_at,
-            bid=bid,
-            ask=ask,
-            bid_size=bid_size,
-            ask_size=ask_size,
-        )
-        for key, number, occurred_at, observed_at, bid, ask, bid_size, ask_size in rows
-    ]
 
 
 def _bar_mark(interval_ns: int) -> str:
@@ -159,46 +124,42 @@ def _bar_columns(events: Sequence[BarClosed]) -> EventColumns:
     return EventColumns(_times(events) | {"number": numbers} | values, exact)
 
 
-def _bars(table: pa.Table) -> list[Event]:
-    return [
+def _of_bars(table: pa.Table) -> Rebuilt:
+    return of_events(
         BarClosed(id=market_id(row["key"], _bar_mark(row["interval_ns"]), row.pop("number")), **row)
         for row in table.select(SCHEMAS["bars"].names).to_pylist()
-    ]
+    )
 
 
 def _flat_columns(events: Sequence[Event], kind: str) -> EventColumns:
     return EventColumns(_fields(events, " ".join(SCHEMAS[kind].names)), [_is_plain(event) for event in events])
 
 
-def _flat_events(table: pa.Table, kind: str, event: type[Event]) -> list[Event]:
-    return [event(**row) for row in table.select(SCHEMAS[kind].names).to_pylist()]
+def _of_flat(table: pa.Table, kind: str, event: type[Event]) -> Rebuilt:
+    return of_events(event(**row) for row in table.select(SCHEMAS[kind].names).to_pylist())
 
 
-def decode_events(table: pa.Table) -> Iterable[Event]:
-    """Decode events that are stored as their bytes."""
-    return map(decode, table["event"].to_pylist())
+def of_whole_events(table: pa.Table) -> Rebuilt:
+    """Return the records of events that are stored as their bytes."""
+    return of_events(map(decode, table["event"].to_pylist()))._replace(value=table["event"])
 
 
 def _fields(events: Sequence[Event], names: str) -> dict[str, Sequence[Any]]:
     return {name: [getattr(event, name) for event in events] for name in names.split()}
 
 
-def _lists(table: pa.Table, names: str) -> list[list[Any]]:
-    return [values_of(table[name]) for name in names.split()]
-
-
 _FLAT: dict[str, type[Event]] = {"tweets": TweetPosted, "news": NewsPublished, "funding": FundingSettled}
 """Kinds whose columns are the fields of their event."""
 _FORMS: dict[str, Form] = {
-    "trades": Form("trades", SCHEMAS["trades"], _trade_columns, _trades),
-    "quotes": Form("quotes", SCHEMAS["quotes"], _quote_columns, _quotes),
-    "bars": Form("bars", SCHEMAS["bars"], _bar_columns, _bars),
+    "trades": Form("trades", SCHEMAS["trades"], _trade_columns, of_trades),
+    "quotes": Form("quotes", SCHEMAS["quotes"], _quote_columns, of_quotes),
+    "bars": Form("bars", SCHEMAS["bars"], _bar_columns, _of_bars),
 } | {
     kind: Form(
         kind,
         SCHEMAS[kind],
         lambda events, kind=kind: _flat_columns(events, kind),  # type: ignore[misc]
-        lambda table, kind=kind: _flat_events(table, kind, _FLAT[kind]),  # type: ignore[misc]
+        lambda table, kind=kind: _of_flat(table, kind, _FLAT[kind]),  # type: ignore[misc]
     )
     for kind in _FLAT
 }

@@ -8,11 +8,13 @@ stored whole.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
+import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from msgspec.structs import replace
 
 from quorum.connectors.archive.folders import EVENTS
@@ -24,10 +26,8 @@ from quorum.connectors.lake.layout import (
     by_hour,
     by_timestamp,
     name_of,
-    raw_records,
     raw_table,
     table_of,
-    values_of,
 )
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
@@ -40,6 +40,8 @@ _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _RECORDS = RECORD_COLUMNS.append(pa.field("entries", pa.int32()))
 _ENTRIES = pa.schema([*EVENTS, ("partition", pa.int32()), ("offset", pa.int64()), ("entry", pa.int32())])
 """`offset` is the record's, and `entry` is the position in it."""
+LINE_COLUMNS = ("offset", "entry", "event")
+"""Columns of entries from which records are restored."""
 
 
 class _Entry(NamedTuple):
@@ -70,21 +72,16 @@ def files(partition: int, first: int, records: Sequence[KafkaRecord]) -> Iterato
         yield from by_hour(f"{TOPIC}/{book}", name_of(TOPIC, partition, first), rows, times)
 
 
-def records(tables: Sequence[tuple[str, pa.Table]]) -> list[KafkaRecord]:
-    """Return the records from a segment's files, in any order. `tables` contains each file's kind and content."""
-    lines: dict[int, list[tuple[int, bytes]]] = {}
-    for kind, table in tables:
-        if kind == TOPIC:
-            columns = (values_of(table[name]) for name in ("offset", "entry", "event"))
-            for offset, position, line in zip(*columns, strict=True):
-                lines.setdefault(offset, []).append((position, line))
-    found = []
-    for kind, table in tables:
-        if kind == RECORDS:
-            for count, record in zip(values_of(table["entries"]), raw_records(table), strict=True):
-                entries = sorted(lines.get(record.offset, []))
-                found.append(replace(record, value=b"\n".join([line for _, line in entries])) if count else record)
-    return found
+def records(tables: Mapping[str, pa.Table]) -> pa.Table:
+    """Return the `raw_table` of the records in the files of segments, whose rows are given by kind."""
+    found = tables[RECORDS].sort_by("offset")
+    values = found["value"]
+    if TOPIC in tables:
+        lines = tables[TOPIC].sort_by([("offset", "ascending"), ("entry", "ascending")])
+        starts = np.append(np.searchsorted(lines["offset"].to_numpy(), found["offset"].to_numpy()), len(lines))
+        joined = pc.binary_join(pa.ListArray.from_arrays(starts, lines["event"].combine_chunks()), b"\n")
+        values = pc.if_else(pc.greater(found["entries"], 0), joined, values)
+    return found.select(RECORD_COLUMNS.names[:-1]).append_column("value", values)
 
 
 def _entries(record: KafkaRecord) -> list[_Entry] | None:

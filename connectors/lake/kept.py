@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from hashlib import sha256
-from itertools import islice
+from itertools import islice, pairwise
 from struct import Struct
 
 import msgspec
@@ -20,7 +20,7 @@ empty.
 """
 _FRAMES = np.dtype("<i8,<i8,i1,<i4,<u4,<i4")
 """`_FRAME` for many records."""
-_DIGESTED_AT_ONCE = 1_024
+_DIGESTED_AT_ONCE = 4_096
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder(list[tuple[str, bytes | None]]).decode
 
@@ -41,7 +41,7 @@ class KafkaRecord(msgspec.Struct, frozen=True, gc=False):
     value: bytes | None
 
 
-def packed(headers: Headers) -> bytes:
+def packed(headers: Headers | None) -> bytes:
     """Return headers as bytes; no headers give no bytes."""
     return _pack(headers) if headers else b""
 
@@ -74,17 +74,29 @@ def content_sha256(records: Iterable[KafkaRecord]) -> str:
     return digest.hexdigest()
 
 
-def table_sha256(table: pa.Table) -> str:
-    """Return the `content_sha256` of the records in a `raw_table`, without a Python object for each."""
-    digest = sha256()
+def table_sha256s(table: pa.Table, ends: Sequence[int]) -> list[str]:
+    """Return the `content_sha256` of consecutive parts of a `raw_table`, without a Python object for each record.
+
+    `ends` has the row before which each part ends.
+    """
+    digests, bounds = [sha256() for _ in ends], np.array([0, *ends])
     for batch in table.to_batches(_DIGESTED_AT_ONCE):
         if not batch.num_rows:
             continue
-        parts = [batch[name] for name in ("record_key", "headers", "value")]
-        fields = [batch[name] for name in ("offset", "timestamp_ms", "timestamp_type")]
-        fields += [pc.binary_length(part).fill_null(-1) for part in parts]
-        packed_frames = pa.py_buffer(np.rec.fromarrays([field.to_numpy() for field in fields], _FRAMES).tobytes())
-        frames = pa.Array.from_buffers(pa.binary(_FRAME.size), batch.num_rows, [None, packed_frames])
-        joined = pc.binary_join_element_wise(frames.cast(pa.binary()), *parts, b"", null_handling="replace")
-        digest.update(joined.buffers()[2][: pc.sum(pc.binary_length(joined)).as_py()])
-    return digest.hexdigest()
+        _, starts, data = _framed(batch).buffers()
+        cuts = np.frombuffer(starts, np.int32)[bounds.clip(0, batch.num_rows)].tolist()
+        for digest, (lo, hi) in zip(digests, pairwise(cuts), strict=True):
+            if lo < hi:
+                digest.update(data[lo:hi])
+        bounds -= batch.num_rows
+    return [digest.hexdigest() for digest in digests]
+
+
+def _framed(batch: pa.RecordBatch) -> pa.BinaryArray:
+    """Return the bytes that each record adds to a digest."""
+    parts = [batch[name] for name in ("record_key", "headers", "value")]
+    fields = [batch[name] for name in ("offset", "timestamp_ms", "timestamp_type")]
+    fields += [pc.binary_length(part).fill_null(-1) for part in parts]
+    packed_frames = pa.py_buffer(np.rec.fromarrays([field.to_numpy() for field in fields], _FRAMES).tobytes())
+    frames = pa.Array.from_buffers(pa.binary(_FRAME.size), batch.num_rows, [None, packed_frames])
+    return pc.binary_join_element_wise(frames.cast(pa.binary()), *parts, b"", null_handling="replace")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
+from struct import pack
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -96,21 +97,61 @@ def _array(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
     return pa.array(values, kind)
 
 
+class RawColumns:
+    """Collects records as bytes, column by column.
+
+    Their Python objects can then be freed at once, and the next ones reuse memory that is still in the CPU cache.
+    """
+
+    def __init__(self) -> None:
+        self.rows = 0
+        self._numbers = [bytearray() for _ in range(6)]
+        """Offsets, timestamps and their types, then the sizes of keys, headers and values, with -1 for null."""
+        self._data = [bytearray() for _ in range(3)]
+
+    def extend(self, records: Sequence[KafkaRecord]) -> int:
+        """Add records, and return the size of their values."""
+        columns: list[Sequence[Any]] = [
+            [record.offset for record in records],
+            [record.timestamp_ms for record in records],
+            [record.timestamp_type for record in records],
+            [record.key for record in records],
+            [record.headers for record in records],
+            [record.value for record in records],
+        ]
+        before = len(self._data[-1])
+        for place, data in enumerate(self._data, 3):
+            column = columns[place]
+            try:
+                data.extend(b"".join(column))
+                columns[place] = [*map(len, column)]
+            except TypeError:  # one is null
+                data.extend(b"".join(filter(None, column)))
+                columns[place] = [-1 if item is None else len(item) for item in column]
+        for numbers, column in zip(self._numbers, columns, strict=True):
+            numbers.extend(pack(f"{len(column)}q", *column))
+        self.rows += len(records)
+        return len(self._data[-1]) - before
+
+    def table(self, partition: int) -> pa.Table:
+        """Return the `raw_table` of the records. It shares their memory, so no more can be added."""
+        offsets, times_ms, types, *sizes = (np.frombuffer(numbers, np.int64) for numbers in self._numbers)
+        nulls = NULL_KEY * (sizes[0] < 0) + NULL_VALUE * (sizes[-1] < 0)
+        numbers = np.full(self.rows, partition, np.int32), offsets, times_ms, types, nulls
+        return pa.table([*numbers, *map(_binary, sizes, self._data)], schema=RECORD_COLUMNS)
+
+
+def _binary(sizes: npt.NDArray[np.int64], data: bytearray) -> pa.Array:
+    starts = pa.array(np.append(0, sizes.clip(0).cumsum()), pa.int32()).buffers()[1]
+    is_valid = pa.py_buffer(np.packbits(sizes >= 0, bitorder="little"))
+    return pa.Array.from_buffers(pa.binary(), len(sizes), [is_valid, starts, pa.py_buffer(data)])
+
+
 def raw_table(partition: int, records: Sequence[KafkaRecord]) -> pa.Table:
     """Return a table of uninterpreted records."""
-    keys = pa.array([record.key for record in records], pa.binary())
-    values = pa.array([record.value for record in records], pa.binary())
-    columns = {
-        "partition": np.full(len(records), partition, np.int32),
-        "offset": [record.offset for record in records],
-        "timestamp_ms": [record.timestamp_ms for record in records],
-        "timestamp_type": [record.timestamp_type for record in records],
-        "nulls": NULL_KEY * np.asarray(keys.is_null(), np.int8) + NULL_VALUE * np.asarray(values.is_null(), np.int8),
-        "record_key": keys,
-        "headers": [record.headers for record in records],
-        "value": values,
-    }
-    return table_of(columns, RECORD_COLUMNS)
+    columns = RawColumns()
+    columns.extend(records)
+    return columns.table(partition)
 
 
 def raw_records(table: pa.Table) -> list[KafkaRecord]:

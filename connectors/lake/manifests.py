@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from quorum.connectors.lake.kept import KafkaRecord, table_sha256
+from quorum.connectors.lake.kept import KafkaRecord, table_sha256s
 from quorum.connectors.lake.layout import chain_folder, raw_table
 from quorum.connectors.lake.links import Head, Manifest, Plan, digest_of, encode, file_of, read_link
 from quorum.connectors.lake.records import files_of
@@ -93,7 +93,7 @@ class Chain:
             rows=len(table),
             observed_from=min((file.first_at for file in files), default=0),
             observed_to=max((file.last_at for file in files), default=0),
-            content_sha256=table_sha256(table),
+            content_sha256=table_sha256s(table, [len(table)])[0],
             files=tuple(file_of(file.name, file.data, file.rows) for file in files),
             previous=self.previous,
         )

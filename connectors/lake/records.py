@@ -6,23 +6,24 @@ event itself would give. Records that are not valid events are stored unchanged,
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, reduce
-from itertools import compress
-from operator import and_, attrgetter, or_
+from itertools import compress, pairwise
+from operator import and_, or_
 from typing import Any, NamedTuple
 
 import msgspec
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import EVENTS
 from quorum.connectors.lake import compact, journal
-from quorum.connectors.lake.columns import decode_events, envelope, form_of, kind_of
-from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed
+from quorum.connectors.lake.chains import segment_of
+from quorum.connectors.lake.columns import envelope, form_of, kind_of, of_whole_events
+from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed, table_sha256s
 from quorum.connectors.lake.layout import (
     NULL_KEY,
     RECORD_COLUMNS,
@@ -33,6 +34,7 @@ from quorum.connectors.lake.layout import (
     kind_of_file,
     name_of,
     raw_records,
+    raw_table,
     table_of,
     values_of,
 )
@@ -88,7 +90,7 @@ def records_of(store: Store, manifest: Manifest, moved: Mapping[str, str] | None
     """
     if moved is None:
         moved = compact.moved(store, manifest.topic, manifest.partition)
-    return iter(_records(store, [manifest], moved))
+    return iter(raw_records(_records(store, [manifest], moved)))
 
 
 def segments_of(
@@ -96,16 +98,19 @@ def segments_of(
 ) -> Iterator[list[tuple[Manifest, list[KafkaRecord]]]]:
     """Yield a partition's consecutive segments with their records, several small ones at a time. See `records_of`.
 
-    A file that merges many segments is then read once for all of them.
+    A file that merges many segments is then read once for all of them. Also raises StoreError if a segment's records
+    do not have the digest in its manifest.
     """
     for batch in _batches(manifests):
-        records = _records(store, batch, moved)
-        yield [(each, records[before(records, each.first) : before(records, each.next)]) for each in batch]
-
-
-def before(records: Sequence[KafkaRecord], offset: int) -> int:
-    """Return the number of records before an offset."""
-    return bisect_left(records, offset, key=attrgetter("offset"))
+        table = _records(store, batch, moved)
+        ends = np.searchsorted(table["offset"].to_numpy(), [manifest.next for manifest in batch]).tolist()
+        for manifest, digest in zip(batch, table_sha256s(table, ends), strict=True):
+            if digest != manifest.content_sha256:
+                raise StoreError(
+                    f"{store.where}: {segment_of(manifest)}: its records differ from those that were archived"
+                )
+        records = raw_records(table)
+        yield [(manifest, records[lo:hi]) for manifest, (lo, hi) in zip(batch, pairwise([0, *ends]), strict=True)]
 
 
 def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
@@ -121,38 +126,33 @@ def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
         yield batch
 
 
-def _records(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> list[KafkaRecord]:
-    """Return the records of consecutive segments in the order of their offsets."""
+def _records(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> pa.Table:
+    """Return the `raw_table` of consecutive segments, in the order of the offsets."""
     names = list(dict.fromkeys(moved.get(file.name, file.name) for each in manifests for file in each.files))
+    if not names:
+        return raw_table(manifests[0].partition, [])
     by_kind: dict[str, list[pa.Table]] = {}
     with ThreadPoolExecutor(READERS) as pool:
-        for name, table in zip(names, pool.map(lambda name: _table(store, name), names), strict=True):
-            by_kind.setdefault(kind_of_file(name), []).append(table)
+        for name, data in zip(names, pool.map(store.get, names), strict=True):
+            by_kind.setdefault(kind_of_file(name), []).append(_table(store, name, data))
     try:
-        tables = [
-            (kind, _between(pa.concat_tables(parts), manifests[0].first, manifests[-1].next))
+        tables = {
+            kind: _between(pa.concat_tables(parts), manifests[0].first, manifests[-1].next)
             for kind, parts in by_kind.items()
-        ]
+        }
+        if manifests[0].topic == journal.TOPIC:
+            return journal.records(tables)
+        return pa.concat_tables([_records_in(kind, table) for kind, table in tables.items()]).sort_by("offset")
     except (pa.ArrowException, KeyError) as error:
         raise _foreign(store, " or ".join(names), error) from None
-    if manifests[0].topic == journal.TOPIC:
-        found = journal.records(tables)
-    else:
-        found = [
-            record
-            for kind, table in tables
-            for lo in range(0, table.num_rows, _AT_ONCE)
-            for record in _records_in(kind, table.slice(lo, _AT_ONCE))
-        ]
-    return sorted(found, key=attrgetter("offset"))
 
 
-def _table(store: Store, name: str) -> pa.Table:
-    data = store.get(name)
+def _table(store: Store, name: str, data: bytes | None) -> pa.Table:
     if data is None:
         raise StoreError(f"{store.where}/{name}: is missing; run `quorum lake verify` to see what else is")
+    columns = journal.LINE_COLUMNS if kind_of_file(name) == journal.TOPIC else None
     try:
-        return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False).read(use_threads=False)
+        return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False).read(columns, use_threads=False)
     except (pa.ArrowException, OSError) as error:
         raise _foreign(store, name, error) from None
 
@@ -167,28 +167,16 @@ def _between(table: pa.Table, first: int, next_: int) -> pa.Table:
     return (table if pc.all(is_within).as_py() else table.filter(is_within)).combine_chunks()
 
 
-def _records_in(kind: str, table: pa.Table) -> list[KafkaRecord]:
-    """Return the records in a table, in its order."""
+def _records_in(kind: str, table: pa.Table) -> pa.Table:
+    """Return the `raw_table` of the rows of one kind, in their order."""
     if kind == REFUSED:
-        return raw_records(table)
+        return table
     form = form_of(kind)
-    if form is None:
-        events, values = decode_events(table), values_of(table["event"])
-    else:
-        events = form.to_events(table)
-        values = list(map(encode, events))
-    rows = zip(events, values, *(values_of(table[name]) for name in RECORD_COLUMNS.names[1:]), strict=True)
-    return [
-        KafkaRecord(
-            offset,
-            timestamp_ms,
-            timestamp_type,
-            None if nulls & NULL_KEY else key_of(event) if key is None else key,
-            packed(headers_of(event)) if headers is None else headers,
-            canonical if value is None else value,
-        )
-        for event, canonical, offset, timestamp_ms, timestamp_type, nulls, key, headers, value in rows
-    ]
+    rebuilt = of_whole_events(table) if form is None else form.to_records(table)
+    columns = {name: table[name] for name in RECORD_COLUMNS.names}
+    columns |= {name: pc.coalesce(table[name], own) for name, own in rebuilt._asdict().items()}
+    columns["record_key"] = pc.if_else(table["nulls"].to_numpy() & NULL_KEY > 0, None, columns["record_key"])
+    return pa.table(columns, RECORD_COLUMNS)
 
 
 def _event_files(topic: str, partition: int, first: int, records: pa.Table) -> Iterator[DataFile]:

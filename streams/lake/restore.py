@@ -9,14 +9,14 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from confluent_kafka import Message
 from msgspec.structs import replace
 
-from quorum.connectors.lake.chains import Partition, segment_of
-from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed
-from quorum.connectors.lake.records import before, segments_of
+from quorum.connectors.lake.chains import Partition
+from quorum.connectors.lake.kept import KafkaRecord, packed
+from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, StoreError
@@ -25,7 +25,6 @@ from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import Headers
 from quorum.streams.lake.writer import Writer
 
 THREADS = 4
@@ -107,12 +106,7 @@ def records_in(store: Store, chain: Partition, start: int = 0) -> Iterator[list[
     """Yield a partition's records from `start` on, in batches. Raises StoreError if they are not the archived ones."""
     manifests = [link.manifest for link in chain.links if link.manifest.next > start]
     for segments in segments_of(store, manifests, chain.moved):
-        for manifest, records in segments:
-            if content_sha256(records) != manifest.content_sha256:
-                raise StoreError(
-                    f"{store.where}: {segment_of(manifest)}: its records differ from those that were archived"
-                )
-        yield [record for _, records in segments for record in records[before(records, start) :]]
+        yield [record for _, records in segments for record in records if record.offset >= start]
 
 
 class _ExistingRecords:
@@ -152,7 +146,7 @@ class _ExistingRecords:
 def record_of(message: Message) -> KafkaRecord:
     """Return a message as a record of the lake."""
     stamped, timestamp_ms = message.timestamp()
-    headers = packed(cast("Headers", message.headers() or []))
+    headers = packed(message.headers())  # type: ignore[arg-type]  # never a dict; `cast` would be a call per record
     return KafkaRecord(message.offset() or 0, timestamp_ms, stamped, message.key(), headers, message.value())
 
 

@@ -14,7 +14,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.lake.layout import raw_table
+from quorum.connectors.lake.layout import RawColumns
 from quorum.connectors.lake.manifests import Chain, Manifest
 from quorum.connectors.lake.records import KafkaRecord
 from quorum.connectors.store.protocol import Store
@@ -25,8 +25,8 @@ SEGMENT_BYTES = 32 << 20
 """Size of the values in a segment."""
 RECORD_BYTES = 150
 """Estimated memory of a tick's record, not counting its value."""
-LOOSE_ROWS = 2_048
-"""Number of new records that are moved to columns together, while they are still in the CPU cache."""
+LOOSE_ROWS = 8_192
+"""Number of new records that become one table. A table's memory is freed when all its records are archived."""
 
 
 class Position(NamedTuple):
@@ -50,7 +50,7 @@ class PartitionArchiver:
         """None while it is looked up."""
         self._tables: list[pa.Table] = []
         """Buffered records from the position on, in offset order. The newest are in `_loose`."""
-        self._loose: list[KafkaRecord] = []
+        self._loose = RawColumns()
         self.rows = 0
         """Number of buffered records."""
         self.reached = 0
@@ -87,10 +87,9 @@ class PartitionArchiver:
             self.since = now
             if self.oldest_ms is None:
                 self.oldest_ms = records[0].timestamp_ms
-        self._loose += records
-        if len(self._loose) >= LOOSE_ROWS:
+        size = RECORD_BYTES * len(records) + self._loose.extend(records)
+        if self._loose.rows >= LOOSE_ROWS:
             self._move_loose()
-        size = RECORD_BYTES * len(records) + sum([len(record.value or b"") for record in records])
         self.rows, self.reached = self.rows + len(records), records[-1].offset + 1
         self.held_bytes += size
         return size
@@ -126,11 +125,11 @@ class PartitionArchiver:
         return records["offset"][-1].as_py() + 1, records
 
     def _move_loose(self) -> None:
-        self._tables.append(raw_table(self.partition, self._loose))
-        self._loose = []
+        self._tables.append(self._loose.table(self.partition))
+        self._loose = RawColumns()
 
     def _table(self) -> pa.Table:
-        if self._loose or not self._tables:
+        if self._loose.rows or not self._tables:
             self._move_loose()
         return pa.concat_tables(self._tables)
 

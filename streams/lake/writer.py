@@ -92,6 +92,7 @@ class Writer:
         another program writes to the partition.
         """
         self._await_end()
+        self._plain.list_topics(self._name, TIMEOUT_S)  # otherwise a new producer waits 500 ms to ask for its id
         for group in transactions(runs(records, self.at, end), SHARED_GAPS if self._topic in INTERNAL else 1):
             missing = sum(run.missing for run in group)
             if missing == 0:

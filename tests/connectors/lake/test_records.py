@@ -13,19 +13,21 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum.connectors.lake import kept, rebuild
 from quorum.connectors.lake import records as lake_records
 from quorum.connectors.lake.chains import read_partition
+from quorum.connectors.lake.columns import form_of, kind_of
 from quorum.connectors.lake.compact import compact
 from quorum.connectors.lake.kept import packed
-from quorum.connectors.lake.layout import raw_table
+from quorum.connectors.lake.layout import raw_table, table_of
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.records import KafkaRecord, content_sha256, files_of, records_of, segments_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.archive.files import tables
 from quorum.replay.archive.locate import find_files
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.errors import RefusedError
-from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.errors import RefusedError, StoreError
+from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
 from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
@@ -81,6 +83,7 @@ def test_segments_that_are_read_together_keep_their_own_records(
     topic: str, compacted_before_ns: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lake_records, "BATCH_ROWS", 20)
+    monkeypatch.setattr(kept, "_DIGESTED_AT_ONCE", 5)
     store, written = store_in(tmp_path), segments(topic, 7)
     fill(store, topic, 0, written)
     manifests = [link.manifest for link in read_partition(store, topic, 0).links]
@@ -88,6 +91,29 @@ def test_segments_that_are_read_together_keep_their_own_records(
     batches = list(segments_of(store, manifests, read_partition(store, topic, 0).moved))
     assert [len(batch) for batch in batches] == [3, 3, 1]
     assert [(each.first, each.next, found) for batch in batches for each, found in batch] == written
+
+
+def test_a_segment_whose_records_do_not_have_its_digest_is_named(tmp_path: Path) -> None:
+    store = store_in(tmp_path)
+    fill(store, "ticks", 0, segments("ticks", 3))
+    first, second, third = (link.manifest for link in read_partition(store, "ticks", 0).links)
+    with pytest.raises(StoreError, match=rf"ticks/0 \[{second.first}, {second.next}\): its records differ"):
+        next(segments_of(store, [first, replace(second, content_sha256=first.content_sha256), third], {}))
+
+
+@pytest.mark.parametrize("kind", [TradeTicked, QuoteTicked])
+def test_ticks_that_are_rebuilt_from_columns_equal_the_encoded_events(kind: Any) -> None:
+    decimals = [0.0, -0.0, 1e-7, 0.1 + 0.2, 61_800.0, 1e16, 0.0]
+    keys = ["A@x", 'A"\\', "é" * 200, "A@x", "B@x", "B@x", "A@x"]
+    events = []
+    for n, (key, x) in enumerate(zip(keys, decimals, strict=True)):
+        trade = {"price": 1.5, "size": x, "side": ("buy", "sell", "unknown")[n % 3]}
+        quote = {"bid": 1.5, "ask": 2.5, "bid_size": x, "ask_size": 3.5}
+        mark, fields = ("trade", trade) if kind is TradeTicked else ("quote", quote)
+        events.append(kind(id=f"{key}/{mark}/{n - 1}", key=key, occurred_at=n, observed_at=10**n, **fields))
+    form = form_of(kind_of(kind, "ticks"))
+    assert form is not None
+    assert form.to_records(table_of(form.to_columns(events).columns, form.schema)) == rebuild.of_events(events)
 
 
 def event_of(topic: str, record: KafkaRecord) -> object:

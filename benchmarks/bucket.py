@@ -12,10 +12,12 @@ import os
 import time
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import contextmanager
 from multiprocessing import get_context
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
+from unittest.mock import patch
 
 import numpy as np
 import pyarrow as pa
@@ -42,6 +44,8 @@ WARM_BARS = 5_000
 LAPS = 5
 """Number of repetitions; the one with the least processor time counts."""
 BUCKET = "bench"
+DAYS, HOUR_ROWS = 5, 20_000
+COLD, BARE = "bucket, cache empty", "all objects downloaded, no replay"
 
 
 class Row(NamedTuple):
@@ -131,16 +135,14 @@ def _rows(name: str, root: Path, end_ns: int | None, scratch: Path, proxy: Fault
     where = _uploaded(root, name)
     yield Row(name, "folder", *_alone(warm, root, end_ns, LAPS))
     os.environ["QUORUM_CACHE_DIR"] = str(scratch / f"cache {name}")
-    for way, laps in (("bucket, cache empty", 1), ("bucket, cache full", LAPS)):
+    for way, laps in ((COLD, 1), ("bucket, cache full", LAPS)):
         proxy.requests.clear()
         times = _alone(warm, where, end_ns, laps)
         gets = sum(each.method == "GET" and "list-type" not in each.path for each in proxy.requests)
         cache = sum(path.stat().st_blocks * 512 for path in (scratch / f"cache {name}").rglob("objects/*/*"))
         yield Row(name, way, *times, gets, cache / 1e6 if gets else 0.0)
     size = sum(path.stat().st_size for path in root.rglob("*.parquet"))
-    yield Row(
-        name, "all objects downloaded, no replay", *_downloaded(where), len(list(root.rglob("*.parquet"))), size / 1e6
-    )
+    yield Row(name, BARE, *_downloaded(where), len(list(root.rglob("*.parquet"))), size / 1e6)
 
 
 def _late(latency_ms: float) -> Fault:
@@ -148,43 +150,60 @@ def _late(latency_ms: float) -> Fault:
     return ""
 
 
-def _serve(scratch: Path, days: int, hour_rows: int, latency_ms: float) -> Iterator[Row]:
+@contextmanager
+def _served(latency_ms: float) -> Iterator[tuple[Path, FaultProxy]]:
+    """Yield a temporary folder, and the proxy of an S3 server that the environment names meanwhile."""
     from moto.server import ThreadedMotoServer  # noqa: PLC0415 - a test dependency, slow to import
 
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     host, port = server.get_host_and_port()
-    with FaultProxy(f"http://{host}:{port}", lambda _method, _path: _late(latency_ms)) as proxy:
+    proxy = FaultProxy(f"http://{host}:{port}", lambda _method, _path: _late(latency_ms))
+    with proxy, patch.dict(os.environ), TemporaryDirectory() as scratch:
         os.environ |= {"AWS_ENDPOINT_URL_S3": proxy.url, "AWS_ACCESS_KEY_ID": "bench"}
         os.environ |= {"AWS_SECRET_ACCESS_KEY": "bench", "AWS_REGION": "us-east-1"}
         from boto3.session import Session  # noqa: PLC0415 - as above
 
         Session().client("s3", region_name="us-east-1").create_bucket(Bucket=BUCKET)
-        write_bars(scratch / "warm.parquet", WARM_BARS, SEED, INSTRUMENT)
-        _ticks(scratch / "ticks", days, hour_rows)
-        yield from _rows(f"trades, {days} days", scratch / "ticks", None, scratch, proxy)
-        for block in walk(TEN_YEARS * DAY_BARS, SEED):
-            write(scratch / "months", "bars", bars_table(block, INSTRUMENT), f"from {block.closed_at[0]}")
-        yield from _rows("a month of ten years, in months", scratch / "months", MONTH_NS, scratch, proxy)
-        write_bars(scratch / "one" / "bars" / "walk.parquet", TEN_YEARS * DAY_BARS, SEED, INSTRUMENT)
-        yield from _rows("a month of ten years, one file", scratch / "one", MONTH_NS, scratch, proxy)
+        write_bars(Path(scratch) / "warm.parquet", WARM_BARS, SEED, INSTRUMENT)
+        yield Path(scratch), proxy
     server.stop()
+
+
+def _all_rows(scratch: Path, proxy: FaultProxy, days: int, hour_rows: int) -> Iterator[Row]:
+    _ticks(scratch / "ticks", days, hour_rows)
+    yield from _rows(f"trades, {days} days", scratch / "ticks", None, scratch, proxy)
+    for block in walk(TEN_YEARS * DAY_BARS, SEED):
+        write(scratch / "months", "bars", bars_table(block, INSTRUMENT), f"from {block.closed_at[0]}")
+    yield from _rows("a month of ten years, in months", scratch / "months", MONTH_NS, scratch, proxy)
+    write_bars(scratch / "one" / "bars" / "walk.parquet", TEN_YEARS * DAY_BARS, SEED, INSTRUMENT)
+    yield from _rows("a month of ten years, one file", scratch / "one", MONTH_NS, scratch, proxy)
+
+
+def cold_ratio(latency_ms: float = 50.0) -> float:
+    """Return the wall time of a replay of the trades with an empty cache, relative to a bare download of them."""
+    with _served(latency_ms) as (scratch, proxy):
+        _ticks(scratch / "ticks", DAYS, HOUR_ROWS)
+        rows = {row.way: row for row in _rows("trades", scratch / "ticks", None, scratch, proxy)}
+    if rows[COLD].log_sha256 != rows["folder"].log_sha256:
+        raise SystemExit("the logs from the bucket and from the folder differ")
+    return rows[COLD].lap.wall_s / rows[BARE].lap.wall_s
 
 
 def main() -> None:
     """Measure and print a table."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--days", type=int, default=5, help="days of trades in the archive")
-    parser.add_argument("--hour-rows", type=int, default=20_000, help="trades per hour")
+    parser.add_argument("--days", type=int, default=DAYS, help="days of trades in the archive")
+    parser.add_argument("--hour-rows", type=int, default=HOUR_ROWS, help="trades per hour")
     parser.add_argument("--latency-ms", type=float, default=0.0, help="latency added to each request")
     arguments = parser.parse_args()
     shown = Table()
     for name in ("archive", "read from", "CPU s", "wall s", "requests of data", "in the cache, MB"):
         shown.add_column(name, justify="left" if name in {"archive", "read from"} else "right")
     logs: dict[str, set[str]] = {}
-    with TemporaryDirectory() as scratch:
-        for row in _serve(Path(scratch), arguments.days, arguments.hour_rows, arguments.latency_ms):
+    with _served(arguments.latency_ms) as (scratch, proxy):
+        for row in _all_rows(scratch, proxy, arguments.days, arguments.hour_rows):
             logs.setdefault(row.archive, set()).add(row.log_sha256)
             lap = row.lap
             shown.add_row(

@@ -12,22 +12,19 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from email.utils import parsedate_to_datetime
 from functools import cached_property
 from hashlib import sha256
 from typing import Any, TypeAlias, TypeVar
 from urllib.parse import urlsplit
 
 from boto3 import __version__ as boto_version
-from boto3.session import Session
 from botocore import exceptions as failures
 from botocore.config import Config
 from botocore.response import URLLib3ProtocolError, URLLib3ReadTimeoutError
-from botocore.session import get_session
-from botocore.utils import parse_timestamp
 
 from quorum.connectors.store.policy import Policy, load_policy
 from quorum.connectors.store.protocol import S3_PREFIX, Level, Listed, Names, checked
+from quorum.connectors.store.session import new_session
 from quorum.schemas.errors import StoreError
 
 ATTEMPTS = 6
@@ -91,8 +88,6 @@ _CUT = (
 """Errors that interrupt a body. Botocore itself retries only until the body begins."""
 _CUT_REFUSAL = (URLLib3ProtocolError, URLLib3ReadTimeoutError)
 """Errors that botocore lets through if the body of an error response is interrupted."""
-_TIMES: dict[str, Callable[[str], datetime]] = {"Z": datetime.fromisoformat, "T": parsedate_to_datetime}
-"""Time parsers by the text's last letter: ISO 8601 as in listings, and the format of HTTP headers."""
 Answer = TypeVar("Answer")
 Rules: TypeAlias = list[dict[str, Any]]
 """Rules of a bucket's lifecycle."""
@@ -119,7 +114,7 @@ class S3Store:
         self._prefix = f"{inner}/" if inner else ""
         self._policy = policy
         try:
-            self._client = _session().client("s3", config=_SETTINGS)
+            self._client = new_session().client("s3", config=_SETTINGS)
         except (failures.BotoCoreError, ValueError) as error:
             raise StoreError(f"{self.where}: {_reason(error, '')}") from None
         self.endpoint = _endpoint(self._client.meta.endpoint_url)
@@ -319,22 +314,6 @@ class S3Store:
     def _refused(self, key: str, error: Exception) -> StoreError:
         place = f"{self.where}/{key}" if key else self.where
         return StoreError(f"{place}: {_reason(error, self.endpoint)}")
-
-
-def _session() -> Session:
-    """Return boto3's default session with a faster parser for timestamps."""
-    session = get_session()
-    session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=_time)
-    return Session(botocore_session=session)
-
-
-def _time(text: object) -> datetime:
-    """Parse a timestamp as botocore does, with a fast path for common formats: every object of a listing has one."""
-    if isinstance(text, str) and (parse := _TIMES.get(text[-1:])):
-        with suppress(ValueError):
-            return parse(text)
-    found: datetime = parse_timestamp(text)
-    return found
 
 
 def _parts(prefix: str | None) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from botocore.utils import parse_timestamp
 
-from quorum.connectors.store.s3 import _time
+from quorum.connectors.store.session import parse_time
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ from quorum.connectors.store.s3 import _time
     ],
 )
 def test_times_are_parsed_as_botocore_parses_them(text: object) -> None:
-    found = _time(text)
+    found = parse_time(text)
     assert found == parse_timestamp(text)
     assert found.tzinfo is not None or parse_timestamp(text).tzinfo is None
 
@@ -30,4 +30,4 @@ def test_times_are_parsed_as_botocore_parses_them(text: object) -> None:
 def test_rejects_an_invalid_time() -> None:
     for text in ("noT", "noZ", "none"):
         with pytest.raises(ValueError, match=text):
-            _time(text)
+            parse_time(text)

@@ -1,0 +1,53 @@
+"""Creates boto3's session, with faster ways to load its service descriptions and to parse timestamps."""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+from email.utils import parsedate_to_datetime
+from pathlib import Path
+
+import msgspec
+from boto3.session import Session
+from botocore.loaders import JSONFileLoader, Loader
+from botocore.session import get_session
+from botocore.utils import parse_timestamp
+
+_TIMES: dict[str, Callable[[str], datetime]] = {"Z": datetime.fromisoformat, "T": parsedate_to_datetime}
+"""Time parsers by the text's last letter: ISO 8601 as in listings, and the format of HTTP headers."""
+
+
+def new_session() -> Session:
+    """Return a session that behaves like boto3's default one, and creates its first client in half the time."""
+    session = get_session()
+    session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=parse_time)
+    paths = session.get_component("data_loader").search_paths
+    session.register_component("data_loader", _Loader(paths, _FileLoader(), include_default_search_paths=False))
+    return Session(botocore_session=session)
+
+
+def parse_time(text: object) -> datetime:
+    """Parse a timestamp as botocore does, with a fast path for common formats: every object of a listing has one."""
+    if isinstance(text, str) and (parse := _TIMES.get(text[-1:])):
+        with suppress(ValueError):
+            return parse(text)
+    found: datetime = parse_timestamp(text)
+    return found
+
+
+class _Loader(Loader):  # type: ignore[misc]  # botocore has no types
+    def list_available_services(self, type_name: str) -> list[str]:
+        """Return the names in the data folders. Botocore would look into each of over 400, twice for one client."""
+        folders = [folder for folder in map(Path, self.search_paths) if folder.is_dir()]
+        return sorted({entry.name for folder in folders for entry in folder.iterdir()})
+
+
+class _FileLoader(JSONFileLoader):  # type: ignore[misc]  # as above
+    def load_file(self, file_path: str) -> object:
+        """Return the JSON at a path without suffix, or None if there is none."""
+        plain, packed = Path(f"{file_path}.json"), Path(f"{file_path}.json.gz")
+        if plain.is_file():
+            return msgspec.json.decode(plain.read_bytes())
+        return msgspec.json.decode(gzip.decompress(packed.read_bytes())) if packed.is_file() else None

@@ -32,6 +32,7 @@ from quorum.replay.settings import Settings
 from quorum.replay.synthetic.walk import START_NS, bell, compounded, generator, to_price
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 
+TICKS, SEED, REPEAT = 10_000_000, 1, 3
 HOUR_TICKS = 200_000
 """56 ticks/s, typical of a busy perpetual."""
 BOOK = ema_book(400, 1000)
@@ -133,8 +134,12 @@ def _measure(place: int, root: Path, warm: Path) -> Measured:
     return Measured(reading.name, ticks, lap.wall_s, lap.cpu_s, peak_rss_mb())
 
 
-def readings(root: Path, warm: Path, repeat: int) -> list[Measured]:
-    """Measure each reading `repeat` times, in turns; return the least processor time with the highest peak memory."""
+def readings(folder: Path, ticks: int, seed: int, repeat: int) -> list[Measured]:
+    """Return each reading's least processor time and highest peak memory, of `repeat` runs on a new archive."""
+    root, warm = folder / "ticks", folder / "warm"
+    for hour in hours(ticks, seed):
+        write(root, "trades", hour, "ticks")
+    write(warm, "trades", next(hours(1_000, seed)), "ticks")
     found: dict[str, list[Measured]] = {reading.name: [] for reading in READINGS}
     for _ in range(repeat):
         for place in range(len(READINGS)):
@@ -144,6 +149,13 @@ def readings(root: Path, warm: Path, repeat: int) -> list[Measured]:
     least = [min(each, key=lambda one: one.cpu_s) for each in found.values()]
     peaks = [max(one.peak_rss_mb for one in each) for each in found.values()]
     return [msgspec.structs.replace(one, peak_rss_mb=peak) for one, peak in zip(least, peaks, strict=True)]
+
+
+def relative_speed(ticks: int = TICKS, repeat: int = REPEAT) -> float:
+    """Return the speed of a whole replay relative to pyarrow's `read_table`, by processor time."""
+    with TemporaryDirectory(prefix="quorum-benchmark-") as scratch:
+        plain, *_, replay = readings(Path(scratch), ticks, SEED, repeat)
+    return plain.cpu_s / replay.cpu_s
 
 
 class Encoding(NamedTuple):
@@ -305,9 +317,9 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description="Compare the speed of replaying ticks from Parquet with reading them in pyarrow."
     )
-    parser.add_argument("--ticks", type=int, default=10_000_000, metavar="N", help="number of trades in the archive")
-    parser.add_argument("--seed", type=int, default=1, help="seed of the market (default: %(default)s)")
-    parser.add_argument("--repeat", type=int, default=3, metavar="N", help="runs of each reader; the fastest counts")
+    parser.add_argument("--ticks", type=int, default=TICKS, metavar="N", help="number of trades in the archive")
+    parser.add_argument("--seed", type=int, default=SEED, help="seed of the market (default: %(default)s)")
+    parser.add_argument("--repeat", type=int, default=REPEAT, metavar="N", help="runs per reader; the fastest counts")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to this JSON file")
     arguments = parser.parse_args(argv)
     if arguments.ticks < 1 or arguments.repeat < 1:
@@ -319,14 +331,10 @@ def main(argv: Sequence[str] | None = None) -> None:
     """Write an archive, measure, and print both tables."""
     arguments = _arguments(argv)
     with TemporaryDirectory(prefix="quorum-benchmark-") as scratch:
-        root, warm = Path(scratch) / "ticks", Path(scratch) / "warm"
-        for hour in hours(arguments.ticks, arguments.seed):
-            write(root, "trades", hour, "ticks")
-        write(warm, "trades", next(hours(1_000, arguments.seed)), "ticks")
         sample = pa.concat_tables(hours(min(arguments.ticks, ENCODED_TICKS), arguments.seed))
         encoded = [stored(encoding, sample) for encoding in ENCODINGS]
         encoded.append(as_imported(sample, Path(scratch) / "sample"))
-        found = readings(root, warm, arguments.repeat)
+        found = readings(Path(scratch), arguments.ticks, arguments.seed, arguments.repeat)
     _print_readings(found)
     _print_stored(encoded)
     if arguments.json:

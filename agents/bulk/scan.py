@@ -6,7 +6,7 @@ from quorum.agents.agent import NEVER
 from quorum.agents.bulk.layout import ASKED, MARKED, Arrays, NoteBuffer, Record, Watch, bounds_of, store_seen
 from quorum.agents.bulk.recorded import apply_answers
 from quorum.agents.bulk.touch import touches
-from quorum.agents.frame import Columns, Floats, Ints
+from quorum.agents.frame import BAR, Columns, Floats, Ints
 from quorum.agents.rules.crossing import decide
 from quorum.agents.rules.indicators import step
 from quorum.agents.rules.kernels import in_place, inlined
@@ -118,6 +118,16 @@ def apply_quiet_rows(
             break
         row, peak, spent, last = after, high, left, (after.price, observed_at[i])
         i += 1
+        # Most ticks close no bar. Their own loop carries no indicators, so what it changes stays in registers.
+        while i < hi and kind[i] != BAR and instrument[i] == k and observed_at[i] < before:
+            after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
+            if after.closes != 0.0 or touches(kind[i], occurred_at[i], values, i, wake, bound):
+                break
+            high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash)
+            if broken:
+                break
+            row, peak, last = Row(after.price, 0.0, row.closed, after.forming), high, (after.price, observed_at[i])
+            i += 1
     if i > lo:
         store_row(rows, k, row)
         signals[k, SPENT] = spent

@@ -25,6 +25,8 @@ class Rule(NamedTuple):
     reason: str
     """Reason why a value breaks the rule, worded to follow the value in a sentence."""
     broken: Callable[[Columns], Mask]
+    is_interval: bool = False
+    """Whether a column keeps the rule if its minimum and maximum do. Finding those is faster than building a mask."""
 
 
 def _time(field: str) -> Rule:
@@ -32,11 +34,14 @@ def _time(field: str) -> Rule:
         field,
         "is not a time in nanoseconds since 1970 (before 2100)",
         lambda c: (c[field] <= EARLIEST_NS) | (c[field] >= LATEST_NS),
+        is_interval=True,
     )
 
 
 def _bounded(field: str, bounds: Range) -> Rule:
-    return Rule(field, bounds.refusal, lambda c: ~((c[field] >= bounds.low) & (c[field] <= bounds.high)))
+    return Rule(
+        field, bounds.refusal, lambda c: ~((c[field] >= bounds.low) & (c[field] <= bounds.high)), is_interval=True
+    )
 
 
 def _in_range(field: str) -> Rule:
@@ -68,7 +73,7 @@ RULES: dict[str, tuple[Rule, ...]] = {
         *_TIMES,
         _bounded("price", PRICE),
         _bounded("size", SIZE),
-        Rule("side", "is not 1, -1 or 0", lambda c: (c["side"] < -1) | (c["side"] > 1)),
+        Rule("side", "is not 1, -1 or 0", lambda c: (c["side"] < -1) | (c["side"] > 1), is_interval=True),
     ),
     "quotes": (
         *_TIMES,
@@ -85,6 +90,11 @@ RULES: dict[str, tuple[Rule, ...]] = {
 def faults(kind: str, columns: Columns) -> Iterator[tuple[Rule, Mask]]:
     """Yield each rule that is broken, with the mask of the rows that break it. Columns are named as in the archive."""
     for rule in RULES[kind]:
+        column = columns[rule.field]
+        if rule.is_interval and len(column):
+            extremes = np.array([column.min(), column.max()])  # NaN, if the column has one
+            if not rule.broken({rule.field: extremes}).any():
+                continue
         broken = rule.broken(columns)
         if broken.any():
             yield rule, broken

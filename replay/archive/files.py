@@ -149,7 +149,7 @@ def parts(
     try:
         for part in _rows(file, data, row_filter, known):
             table = _conforming(file, part.table, part.row)
-            (table["key"] if file.kind in MARKET_KINDS else table).validate(full=True)  # checks UTF-8, too
+            _validate(table["key"] if file.kind in MARKET_KINDS else table)
             yield Part(part.row, table)
     except (OSError, pa.ArrowException, EOFError) as error:
         raise unreadable(file, f"{file.form} of {file.kind}", error) from None
@@ -216,6 +216,14 @@ def _parquet(
             yield Part(
                 row, decode_dictionaries(table.filter(accepted).drop_columns(OFFSET), texts, file.place, file.size)
             )
+
+
+def _validate(texts: pa.Table | pa.ChunkedArray) -> None:
+    """Raise ArrowException unless the texts are valid UTF-8. The codes of a column with a single key are never read."""
+    if isinstance(texts, pa.ChunkedArray) and texts.num_chunks == 1 and pa.types.is_dictionary(texts.type):
+        names = texts.chunk(0).dictionary
+        texts = names if len(names) == 1 else texts
+    texts.validate(full=True)
 
 
 def _placed(found: Iterable[pa.Table]) -> Iterator[Part]:

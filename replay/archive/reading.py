@@ -110,7 +110,7 @@ class RowReader:
 
     def _instrument(self, key: pa.ChunkedArray) -> Ints | int:
         """Return each row's index in `instruments`, -1 for others, or a single number if all rows have the same key."""
-        names = key.combine_chunks()
+        names = key.chunk(0) if key.num_chunks == 1 else key.combine_chunks()  # which would copy even one
         if not pa.types.is_dictionary(names.type):
             names = names.dictionary_encode()
         held = names.dictionary.to_pylist()

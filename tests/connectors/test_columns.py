@@ -12,6 +12,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.checks import LATEST_NS, check
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from quorum.schemas.fields import PRICE
 
 NUMBERLESS = (math.nan, math.inf, -math.inf)
 NOW = 1_700_000_000 * NS_PER_S
@@ -59,3 +60,11 @@ def test_rejects_a_side_other_than_buy_sell_or_unknown(side: int) -> None:
 @given(rows("bid", "ask", "bid_size", "ask_size"))
 def test_column_checks_agree_with_event_checks_on_quotes(row: dict[str, float]) -> None:
     assert agree("quotes", QuoteTicked, row)
+
+
+@given(st.lists(VALUES, max_size=5))
+def test_one_bad_value_among_good_ones_is_found(prices: list[float]) -> None:
+    columns = {name: np.full(len(prices), NOW) for name in ("occurred_at", "observed_at")}
+    columns |= {"price": np.array(prices), "size": np.ones(len(prices)), "side": np.ones(len(prices), np.int8)}
+    found = [row for _, broken in faults("trades", columns) for row in np.flatnonzero(broken)]
+    assert found == [row for row, price in enumerate(prices) if not PRICE.low <= price <= PRICE.high]

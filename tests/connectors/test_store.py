@@ -361,3 +361,16 @@ def test_a_failed_write_to_a_folder_leaves_no_partial_file(tmp_path: Path) -> No
     with pytest.raises(StoreError, match="cannot be written"):
         store.put("a/b", b"1")
     assert [path.name for path in (tmp_path / "lake").rglob("*")] == ["a"]
+
+
+@pytest.mark.parametrize("link", ["a", "a/b", "a/b/c"])
+def test_a_folder_follows_a_link_at_any_depth_only_if_it_stays_inside(link: str, tmp_path: Path) -> None:
+    root = tmp_path / "store"
+    store = FolderStore(root)
+    store.put("a/b/c", b"x")
+    (root / link).symlink_to((root / link).rename(root / "moved"))
+    assert store.get("a/b/c") == b"x"
+    (root / "moved").symlink_to((root / "moved").rename(tmp_path / "outside"))
+    for call in (lambda: store.get("a/b/c"), lambda: store.put("a/b/c", b"y")):
+        with pytest.raises(StoreError, match="is a link to a place outside"):
+            call()

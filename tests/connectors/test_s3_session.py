@@ -1,11 +1,18 @@
-"""Parsing of the times in S3's responses."""
+"""Our session of boto3 loads the same descriptions as the default one, and parses times as it does."""
 
 from __future__ import annotations
 
 import pytest
+from botocore.loaders import Loader
 from botocore.utils import parse_timestamp
 
-from quorum.connectors.store.session import parse_time
+from quorum.connectors.store.session import new_session, parse_time
+
+
+@pytest.mark.parametrize(("service", "kind"), [("s3", "service-2"), ("s3", "paginators-1"), ("sts", "service-2")])
+def test_descriptions_of_services_are_loaded_as_botocore_loads_them(service: str, kind: str) -> None:
+    loader = new_session()._session.get_component("data_loader")
+    assert loader.load_service_model(service, kind) == Loader().load_service_model(service, kind)
 
 
 @pytest.mark.parametrize(

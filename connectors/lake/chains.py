@@ -11,7 +11,7 @@ from typing import NamedTuple
 from quorum.connectors.lake.compact import compactions_folder
 from quorum.connectors.lake.layout import chain_folder
 from quorum.connectors.lake.links import Compaction, File, Head, Manifest, Merge, Plan, digest_of, encode, read_link
-from quorum.connectors.store.protocol import Store
+from quorum.connectors.store.protocol import Store, get_all
 from quorum.schemas.errors import StoreError
 
 READINGS = 3
@@ -131,9 +131,9 @@ class _Reader:
         for key in keys:
             self._check_name(key)
         link_keys = [key for key in keys if not key.startswith(self._merges)]
-        for key in link_keys:
-            if key.endswith(".json"):
-                self._read_manifest(key)
+        manifests = [key for key in link_keys if key.endswith(".json")]
+        for key, data in zip(manifests, get_all(self._store, manifests), strict=True):
+            self._read_manifest(key, data or b"")
         for before, link in pairwise([None, *self._found.links]):
             self._check_link(before, link)  # type: ignore[arg-type]  # only the first is None
         self._check_head([key for key in link_keys if key.endswith(".plan")])
@@ -151,8 +151,7 @@ class _Reader:
         if not _LINK.fullmatch(name) and name != "head":
             self._add_fault(f"{key} does not belong to a chain")
 
-    def _read_manifest(self, key: str) -> None:
-        data = self._store.get(key) or b""
+    def _read_manifest(self, key: str, data: bytes) -> None:
         segment = f"{self._found.name} [{int(key[-25:-5]):,}, …)" if key[-25:-5].isdecimal() else self._found.name
         try:
             manifest = read_link(self._store, key, data, Manifest)

@@ -7,7 +7,6 @@ event itself would give. Records that are not valid events are stored unchanged,
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import cache, reduce
 from itertools import compress, pairwise
 from operator import and_, or_
@@ -39,7 +38,7 @@ from quorum.connectors.lake.layout import (
     values_of,
 )
 from quorum.connectors.lake.links import Manifest
-from quorum.connectors.store.protocol import Store
+from quorum.connectors.store.protocol import Store, get_all
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check_read
 from quorum.schemas.codec import decode, encode, encode_lines, version_of
@@ -54,8 +53,6 @@ _AT_ONCE = 2_048
 are decoded one by one."""
 BATCH_ROWS, BATCH_BYTES = 32_768, 2 << 20
 """Segments are read together until their records or the size of their files reach either limit."""
-READERS = 8
-"""Number of files fetched at once."""
 _OF_TOPIC = {topic.name: topic.events for topic in TOPICS}
 _VERSIONS = {kind: version_of(kind) for kind in EVENT_TYPES}
 _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, RefusedError, TypeError)
@@ -132,9 +129,8 @@ def _records(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, st
     if not names:
         return raw_table(manifests[0].partition, [])
     by_kind: dict[str, list[pa.Table]] = {}
-    with ThreadPoolExecutor(READERS) as pool:
-        for name, data in zip(names, pool.map(store.get, names), strict=True):
-            by_kind.setdefault(kind_of_file(name), []).append(_table(store, name, data))
+    for name, data in zip(names, get_all(store, names), strict=True):
+        by_kind.setdefault(kind_of_file(name), []).append(_table(store, name, data))
     try:
         tables = {
             kind: _between(pa.concat_tables(parts), manifests[0].first, manifests[-1].next)

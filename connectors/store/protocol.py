@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from io import FileIO
 from pathlib import Path
@@ -19,6 +20,8 @@ from quorum.connectors.files.plain import is_inside
 from quorum.schemas.errors import StoreError
 
 S3_PREFIX = "s3://"
+READERS = 8
+"""Number of objects that `get_all` fetches at once."""
 _NO_NAMES = frozenset({"", ".", ".."})
 
 
@@ -81,6 +84,17 @@ def checked(where: str, key: str) -> str:
 def place_of(given: str) -> Path | str:
     """Return an S3 address as a string and anything else as a Path. A Path would collapse the two slashes of `s3://`."""
     return given if given.startswith(S3_PREFIX) else Path(given)
+
+
+def get_all(store: Store, keys: Sequence[str]) -> list[bytes | None]:
+    """Return the content of several objects, or None for those that do not exist.
+
+    Requests run in parallel, except in a folder: there, threads would spend longer on Python's lock than on reading.
+    """
+    if isinstance(store, FolderStore):
+        return [*map(store.get, keys)]
+    with ThreadPoolExecutor(READERS) as pool:
+        return [*pool.map(store.get, keys)]
 
 
 def put_all(store: Store, objects: Sequence[tuple[str, bytes]]) -> None:

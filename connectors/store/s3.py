@@ -31,7 +31,8 @@ ATTEMPTS = 6
 """Maximum number of attempts per request and per body, including the first."""
 PAUSE_S = 0.2
 """Pause before an interrupted body is read again, in seconds; doubled each time."""
-CONNECTIONS = 32
+CONNECTIONS = 64
+"""Enough for a lake's verification, in which eight threads each call `get_all`."""
 _SETTINGS = Config(
     retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
     connect_timeout=5,

@@ -6,9 +6,10 @@ and nothing is written after records that are not the lake's.
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from typing import NamedTuple
 
 from confluent_kafka import Message
@@ -28,6 +29,11 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.writer import Writer
 
 THREADS = 4
+SWITCH_S = 0.0001
+"""Seconds that a thread waits for the interpreter lock during a restore.
+
+The journal needs the lock after each of its many short requests. With Python's 5 ms it stands still while others write.
+"""
 _CREATE_TIME = 1
 """Type of a timestamp set by the producer, the only one that can be restored."""
 
@@ -85,13 +91,23 @@ def restore(
 
         return _write(kafka, store, chains[index], partitions[index].high, existing[index], report)
 
-    with threads(THREADS) as pool:
+    with _short_turns(), threads(THREADS) as pool:
         existing = list(pool.map(_ExistingRecords.count, partitions))
         try:
             return list(pool.map(write, range(len(chains))))
         except BaseException:  # even an interrupt: what was written is valid, and the next restore continues it
             stopping.set()
             raise
+
+
+@contextmanager
+def _short_turns() -> Iterator[None]:
+    usual_s = sys.getswitchinterval()
+    sys.setswitchinterval(SWITCH_S)
+    try:
+        yield
+    finally:
+        sys.setswitchinterval(usual_s)
 
 
 def _verified(store: Store, topics: Sequence[str]) -> list[Partition]:

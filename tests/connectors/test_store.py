@@ -371,6 +371,6 @@ def test_a_folder_follows_a_link_at_any_depth_only_if_it_stays_inside(link: str,
     (root / link).symlink_to((root / link).rename(root / "moved"))
     assert store.get("a/b/c") == b"x"
     (root / "moved").symlink_to((root / "moved").rename(tmp_path / "outside"))
-    for call in (lambda: store.get("a/b/c"), lambda: store.put("a/b/c", b"y")):
+    for call in (store.get, store.delete):
         with pytest.raises(StoreError, match="is a link to a place outside"):
-            call()
+            call("a/b/c")

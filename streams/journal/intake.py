@@ -31,8 +31,6 @@ REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
 STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
-IN_THE_FUTURE = "lies in the future"
-"""The only reason for a refusal that depends on this machine's clock."""
 TIMELESS = frozenset({"fills"})
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding"})
@@ -55,6 +53,10 @@ class Head(msgspec.Struct, frozen=True, gc=False):
         """The book that a command, a verdict or a fill names."""
         return self.book or self.key
 
+    def is_public_on(self, topic: str) -> bool:
+        """Return whether this is market data or a text on its proper topic, which concerns only its key's readers."""
+        return _PUBLIC_TYPES.get(self.type) == topic and self.key != ""
+
 
 _read_head = msgspec.json.Decoder(Head).decode
 
@@ -67,9 +69,9 @@ def head_of(value: bytes | None) -> Head:
         return Head()
 
 
-def is_price(topic: str, head: Head) -> bool:
-    """Return whether a record is market data on its proper topic. It then concerns only the readers of its key."""
-    return topic in MARKET and _PUBLIC_TYPES.get(head.type) == topic and head.key != ""
+def is_in_the_future(topic: str, observed_at: int, now: int) -> bool:
+    """Return whether a record's time is too late to accept. No other refusal depends on this machine's clock."""
+    return observed_at > now + MAX_CLOCK_SKEW_NS and topic not in TIMELESS
 
 
 class Intake:
@@ -114,7 +116,7 @@ class Intake:
 
     def is_unread(self, topic: str, head: Head) -> bool:
         """Return whether a record is market data or a text that no book reads."""
-        return not self.readers(topic, head.key) and _PUBLIC_TYPES.get(head.type) == topic and head.key != ""
+        return not self.readers(topic, head.key) and head.is_public_on(topic)
 
     @property
     def instruments(self) -> AbstractSet[str]:
@@ -159,8 +161,8 @@ class Intake:
         kind = type(event).__name__
         if TOPIC_OF[type(event)] != record.topic:
             raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)
-        if event.observed_at > now + MAX_CLOCK_SKEW_NS and record.topic not in TIMELESS:
-            raise RefusedError(kind, "observed_at", IN_THE_FUTURE, event.id)
+        if is_in_the_future(record.topic, event.observed_at, now):
+            raise RefusedError(kind, "observed_at", "lies in the future", event.id)
         if isinstance(event, Command) and event.signature and self.deployment not in ("", event.deployment):
             raise RefusedError(kind, "deployment", "is another cluster or namespace than this one", event.id)
         is_old = record.timestamp_ms * NS_PER_MS - event.observed_at > self._stale_ns

@@ -27,7 +27,7 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.streams.journal.clock import JournalClock
-from quorum.streams.journal.intake import IN_THE_FUTURE, PUBLIC, Head, Intake, alert_about, head_of
+from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
 from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sharing import Readers, Subscription
@@ -260,10 +260,11 @@ class Sequencer:
         """Journal a record for each of our books that it concerns, or refuse it if that is this sequencer's task."""
         accepted = self._intake.accept(record, now, latest)
         if isinstance(accepted, RecordRefused):
-            if self._refuses_for_all or record.topic == CONTROL or accepted.reason.endswith(IN_THE_FUTURE):
+            head = head_of(record.value)
+            is_early = is_in_the_future(record.topic, head.observed_at, max(now, latest))
+            if self._refuses_for_all or record.topic == CONTROL or is_early:
                 self._letters.append(accepted)
-                name = head_of(record.value).name
-                alert = alert_about(accepted, name if self._intake.knows(name) else "")
+                alert = alert_about(accepted, head.name if self._intake.knows(head.name) else "")
                 self._alerts.extend([alert] if alert else [])
             return
         event, books = accepted

@@ -20,7 +20,7 @@ from typing import Literal
 
 from quorum.schemas.topics import Topic
 from quorum.streams.journal.inputs import MAX_RECORDS, Inputs, Position, size_of
-from quorum.streams.journal.intake import Head, is_price
+from quorum.streams.journal.intake import MARKET, Head
 from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.settings import Kafka
 
@@ -43,7 +43,7 @@ class _Batch:
         self._others: list[int] = []
         for index, (record, head) in enumerate(records):
             self.size += size_of(record.value)
-            if is_price(record.topic, head):
+            if record.topic in MARKET and head.is_public_on(record.topic):
                 self._prices.setdefault(head.key, []).append(index)
             else:
                 self._others.append(index)

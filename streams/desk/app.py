@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -108,9 +108,7 @@ def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path 
 
 def _process(desk: DeskAgent, records: Records, ended: threading.Event) -> None:
     """Process records until the agent has ended. The next desk finds the rest by the books' positions."""
-    for record in records:
-        if not ended.is_set():
-            desk.process(record.partition, record.offset, record.value or b"")
+    desk.process(records[0].partition, ((each.offset, each.value or b"") for each in records if not ended.is_set()))
 
 
 class DeskAgent:
@@ -132,13 +130,13 @@ class DeskAgent:
         """Stop publishing decisions. A record in progress fails."""
         self._publisher.close()
 
-    def process(self, partition: int, offset: int, value: bytes) -> None:
-        """Process a journal record."""
+    def process(self, partition: int, records: Iterable[tuple[int, bytes]]) -> None:
+        """Process consecutive records of a journal partition, given by offset and value."""
         self.is_idle = False
         desk = self.partitions.get(partition)
         if desk is None:
             desk = self.partitions[partition] = DeskPartition(self._kafka, partition, self._books, self._publisher)
-        desk.process(offset, value)
+        desk.process(records)
         self.is_idle = True
 
     def save(self) -> None:

@@ -59,6 +59,8 @@ class DeskPartition:
         self._skips: dict[str, int] = {}
         """Number of rounds of snapshots that each book still skips."""
         self._next_snapshot = 0
+        self._progress: dict[str, JournalProcessed] = {}
+        """Each book's newest progress, until the events that it covers have been delivered."""
         self._meter = DeskMeter(partition)
 
     @property
@@ -71,33 +73,46 @@ class DeskPartition:
         """The books by name; empty before the first record."""
         return self._hosts
 
-    def process(self, offset: int, value: bytes) -> None:
-        """Process one journal record and return once all resulting events have been delivered.
+    def process(self, records: Iterable[tuple[int, bytes]]) -> None:
+        """Process journal records, given by offset and value, and return once all resulting events are delivered.
 
-        Raises KafkaError if they could not be sent. The state is then unusable and the worker must end.
+        It waits for the broker and reports progress once for all of them, so a desk that is behind catches up.
+        Raises KafkaError if the events could not be sent. The state is then unusable and the worker must end.
         """
-        by_book, sent = _by_book(value), self._publisher.sent
-        if value and not by_book:
-            self._set_aside(Record(JOURNAL, self._partition, offset, 0, value))
-        has_new_trust = any(host.untrusted and is_trusted(host.untrusted) for host in self._hosts.values())
-        if self._offset is None or has_new_trust or self._has_gaps(by_book):
-            self._catch_up(offset)
+        sent = self._publisher.sent
+        for offset, value in records:
+            by_book = _by_book(value)
+            if value and not by_book:
+                self._set_aside(Record(JOURNAL, self._partition, offset, 0, value))
+            has_new_trust = any(host.untrusted and is_trusted(host.untrusted) for host in self._hosts.values())
+            if self._offset is None or has_new_trust or self._has_gaps(by_book):
+                self._report(sent)
+                self._catch_up(offset)
+            self._apply(offset, by_book)
+        self._report(sent)
+        self._snapshots.poll()
+        if time.monotonic_ns() >= self._next_snapshot:
+            self._save()
+
+    def _apply(self, offset: int, by_book: dict[str, list[Event]]) -> None:
         before = {name: host.seq for name, host in self._hosts.items()}
         self._feed(by_book)
         self._offset = offset + 1
         self._resume_at |= dict.fromkeys(by_book, offset + 1)
+        for name, host in self._hosts.items():
+            if host.seq > before.get(name, 0) and not host.untrusted:  # it will repeat the whole record
+                self._progress[name] = host.processed()
+        self._forget_retired()
+
+    def _report(self, sent: int) -> None:
+        """Wait for the events after the first `sent` to be delivered, then publish the books' progress."""
         if self._publisher.sent > sent:
             self._publisher.confirm()
         else:  # most records produce no events, and progress needs no confirmation
             self._publisher.poll()
-        for name, host in self._hosts.items():
-            if host.seq > before.get(name, 0) and not host.untrusted:  # it will repeat the whole record
-                self._publisher.send(host.processed())
+        while self._progress:  # they share a partition, so the last one shows whether the broker accepts them
+            self._publisher.send(self._progress.popitem()[1], is_watched=not self._progress)
         self._meter.sent(time.time_ns())
-        self._forget_retired()
-        self._snapshots.poll()
-        if time.monotonic_ns() >= self._next_snapshot:
-            self._save()
 
     def _set_aside(self, record: Record) -> None:
         """Send a record that no sequencer wrote to the dead letters.

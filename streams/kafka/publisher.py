@@ -40,10 +40,11 @@ class Publisher:
         """Topic of the last event, by its name on the cluster."""
         self.sent = 0
 
-    def send(self, event: Event, *headers: tuple[str, str | bytes | None]) -> None:
+    def send(self, event: Event, *headers: tuple[str, str | bytes | None], is_watched: bool = True) -> None:
         """Send an event. Events of a book go to that book's partition.
 
-        Raises KafkaError if an earlier event was not accepted.
+        Raises KafkaError if an earlier event was not accepted, unless that one was not watched. The client gives up the
+        interpreter lock for each watched event's report, and a busy worker has to wait to get it back.
         """
         self._check()
         topic = TOPIC_OF[type(event)]
@@ -57,7 +58,7 @@ class Publisher:
                 headers=[*headers_of(event), *headers],
                 partition=partition,
                 timestamp=self._clock() // NS_PER_MS,
-                on_delivery=self._on_delivery,
+                on_delivery=self._on_delivery if is_watched else None,
             )
         self.sent += 1
         if self.sent % 1000 == 0:

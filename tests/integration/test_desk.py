@@ -63,12 +63,12 @@ desk.SNAPSHOT_EVERY_NS = arguments["snapshot_every_ns"]
 
 class Mortal(Publisher):
     # Dies before or after it publishes a given progress record, once everything before that is on the broker.
-    def send(self, event, *headers):
+    def send(self, event, *headers, **options):
         is_progress = isinstance(event, JournalProcessed)
         arguments["records"] -= is_progress
         if is_progress and not arguments["records"] and arguments["dies"] == "before":
             os.kill(os.getpid(), signal.SIGKILL)
-        super().send(event, *headers)
+        super().send(event, *headers, **options)
         if is_progress and not arguments["records"]:
             self.confirm()
             os.kill(os.getpid(), signal.SIGKILL)
@@ -76,7 +76,7 @@ class Mortal(Publisher):
 kafka = Kafka(bootstrap=arguments["bootstrap"], namespace=arguments["namespace"])
 partition = desk.DeskPartition(kafka, arguments["partition"], [book_of()], Mortal(kafka))
 for message in read_back(kafka, JOURNAL, arguments["partition"], arguments["offset"]):
-    partition.process(message.offset(), message.value())
+    partition.process([(message.offset(), message.value())])
 """
 
 
@@ -132,7 +132,7 @@ def process_all(kafka: Kafka, start: int = 0, **changes: object) -> DeskPartitio
     publisher = Publisher(kafka)
     desk = DeskPartition(kafka, PARTITION, [book], publisher)
     for message in read_back(kafka, JOURNAL, PARTITION, start):
-        desk.process(message.offset() or 0, message.value() or b"")
+        desk.process([(message.offset() or 0, message.value() or b"")])
     publisher.confirm()
     return desk
 
@@ -162,6 +162,20 @@ def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka
     found = outputs(kafka)
     assert once(found) == by_topic(expected())
     assert duplicates(found) == allowed > 0
+
+
+def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fetch(kafka: Kafka) -> None:
+    last, publisher = publish(kafka, HISTORY, 8), Publisher(kafka)
+    records = [(message.offset() or 0, message.value() or b"") for message in read_back(kafka, JOURNAL, PARTITION, 0)]
+    desk = DeskPartition(kafka, PARTITION, [HISTORY.book], publisher)
+    desk.process(records[:10])
+    desk.process(records[10:])
+    assert outputs(kafka) == by_topic(expected())
+    publisher.confirm()
+    reported = [decode_own(message.value() or b"").seq for message in read_back(kafka, PROGRESS, PARTITION, 0)]
+    assert reported == [last[9], last[-1]]
+    process_all(kafka, 5)
+    assert duplicates(outputs(kafka)) == 0
 
 
 def test_a_restarted_desk_resends_nothing_covered_by_its_progress(kafka: Kafka) -> None:
@@ -268,5 +282,5 @@ def test_a_desk_that_regains_a_partition_takes_over_its_new_books(kafka: Kafka) 
         headers = frame_headers(Position({"new": seq} if seq else {}, {}), int(bool(line)))
         producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
         producer.flush()
-        desks[seq].process(seq, line)
+        desks[seq].process([(seq, line)])
     assert first.hosts["new"].seq == len(entries)

@@ -30,7 +30,7 @@ from quorum.streams.desk import app as application
 from quorum.streams.kafka import faust as fausthost
 from quorum.streams.kafka.settings import Kafka
 
-def process(desk, partition, offset, value):
+def process(desk, partition, records):
     raise OSError("planned")
 
 async def stop(app):

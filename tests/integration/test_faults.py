@@ -73,14 +73,14 @@ def test_a_desk_logs_a_failed_snapshot_and_continues(
     before = _unsaved(book)
     with caplog.at_level(logging.ERROR):
         for seq in range(1, round(PATIENCE_S / 0.1)):
-            desk.process(seq - 1, encode(_clock(book, seq)))
+            desk.process([(seq - 1, encode(_clock(book, seq)))])
             if _unsaved(book) > before:
                 break
             time.sleep(0.1)
     assert _unsaved(book) > before
     assert "state not saved" in caplog.text
     processed = desk.hosts[book.name].seq
-    desk.process(processed, encode(_clock(book, processed + 1)))
+    desk.process([(processed, encode(_clock(book, processed + 1)))])
     assert desk.hosts[book.name].seq == processed + 1
 
 

@@ -113,8 +113,8 @@ async def first_record(kafka: Kafka, folder: Path, monkeypatch: pytest.MonkeyPat
     records: asyncio.Queue[bytes] = asyncio.Queue()
     loop = asyncio.get_running_loop()
 
-    def process(_desk: object, _partition: int, _offset: int, value: bytes) -> None:
-        loop.call_soon_threadsafe(records.put_nowait, value)
+    def process(_desk: object, _partition: int, fetched: Iterator[tuple[int, bytes]]) -> None:
+        loop.call_soon_threadsafe(records.put_nowait, next(fetched)[1])
 
     monkeypatch.setattr(application.DeskAgent, "process", process)
     app = application.make_app(kafka, application.DeskAgent(kafka, []), data_dir=folder)

@@ -80,7 +80,7 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
         desk = DeskPartition(kafka, partition, [book], Publisher(kafka))
         while not stopping.wait(0.05):
             for message in read_back(kafka, JOURNAL, partition, desk.offset or 0):
-                desk.process(message.offset() or 0, message.value() or b"")
+                desk.process([(message.offset() or 0, message.value() or b"")])
 
     thread = threading.Thread(target=decide)
     thread.start()
@@ -95,7 +95,7 @@ def decide(kafka: Kafka) -> DeskPartition:
     """Process the book's whole journal, as its desk does."""
     desk = DeskPartition(kafka, PARTITION, [BOOK], Publisher(kafka))
     for message in read_back(kafka, JOURNAL, PARTITION, 0):
-        desk.process(message.offset() or 0, message.value() or b"")
+        desk.process([(message.offset() or 0, message.value() or b"")])
     return desk
 
 

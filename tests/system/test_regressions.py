@@ -76,8 +76,7 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current() -> 
         records = [(each.offset() or 0, each.value() or b"") for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
         for share in ([records[0], records[2]], [records[3]]):  # another desk had the partition for records[1]
             desk = DeskAgent(KAFKA)
-            for offset, value in share:
-                desk.process(PARTITION, offset, value)
+            desk.process(PARTITION, share)
             desk.save()
         assert not any(read_own(each.value(), ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
         assert desk.partitions[PARTITION].hosts[BOOK.name].seq == 3

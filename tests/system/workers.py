@@ -101,8 +101,8 @@ class Machine:
 class DeskLoop:
     """Stands in for `streams.live.DeskPart`: Faust needs a real event loop and real sockets.
 
-    Like Faust, it passes each record to the real `DeskAgent`, commits once a second, goes back to the committed offsets
-    after every rebalance, and ends if the agent raises.
+    Like Faust, it passes each partition's fetch to the real `DeskAgent`, commits once a second, goes back to the
+    committed offsets after every rebalance, and ends if the agent raises.
     """
 
     def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
@@ -128,8 +128,7 @@ class DeskLoop:
                 if self._crash:
                     raise KafkaError(self._crash)
                 first = consumer.poll(COMMIT_EVERY_S)
-                for message in [] if first is None else [first, *consumer.consume(MAX_RECORDS - 1, 0)]:
-                    self._process(message)
+                self._process([] if first is None else [first, *consumer.consume(MAX_RECORDS - 1, 0)])
                 if self._processed and self._kernel.now >= commit_at:
                     consumer.commit(offsets=[TopicPartition(JOURNAL, *each) for each in self._processed.items()])
                     self._processed, commit_at = {}, self._kernel.after(COMMIT_EVERY_S)
@@ -137,15 +136,19 @@ class DeskLoop:
             consumer.close()
         self._agent.save()
 
-    def _process(self, message: Message) -> None:
-        if (error := message.error()) is not None:
-            raise KafkaException(error)
-        partition, offset = cast("int", message.partition()), cast("int", message.offset())
-        desk = self._agent.partitions.get(partition)
-        if desk is not None and offset < (desk.offset or 0):
-            self._kernel.counts["journal record redelivered"] += 1
-        self._agent.process(partition, offset, message.value() or b"")
-        self._processed[partition] = offset + 1
+    def _process(self, messages: list[Message]) -> None:
+        fetched: dict[int, list[tuple[int, bytes]]] = {}
+        for message in messages:
+            if (error := message.error()) is not None:
+                raise KafkaException(error)
+            partition, offset = cast("int", message.partition()), cast("int", message.offset())
+            desk = self._agent.partitions.get(partition)
+            if desk is not None and offset < (desk.offset or 0):
+                self._kernel.counts["journal record redelivered"] += 1
+            fetched.setdefault(partition, []).append((offset, message.value() or b""))
+        for partition, records in fetched.items():
+            self._agent.process(partition, records)
+            self._processed[partition] = records[-1][0] + 1
 
     def _on_assign(self, _: Any, places: list[TopicPartition]) -> None:
         self._rewind([*self._assigned, *(place.partition for place in places)])

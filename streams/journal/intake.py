@@ -157,7 +157,9 @@ class Intake:
     def _decode(self, record: Record, now: int) -> Event:
         if record.value is None:
             raise RefusedError("record", "", "is empty")
-        event = decode(record.value)
+        event = record.event
+        if event is None:
+            event = record.event = decode(record.value)
         kind = type(event).__name__
         if TOPIC_OF[type(event)] != record.topic:
             raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)

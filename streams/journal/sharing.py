@@ -24,7 +24,7 @@ from quorum.streams.journal.intake import MARKET, Head
 from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.settings import Kafka
 
-MAX_KEPT_BYTES = 32_000_000
+MAX_KEPT_BYTES = 64_000_000
 """Memory for the records that a reader keeps for sequencers that are behind it."""
 BATCH_BYTES = 2_000
 """Memory that a batch takes besides its records."""
@@ -42,7 +42,7 @@ class _Batch:
         self._prices: dict[str, list[int]] = {}
         self._others: list[int] = []
         for index, (record, head) in enumerate(records):
-            self.size += size_of(record.value)
+            self.size += 2 * size_of(record.value)  # with its decoded event
             if record.topic in MARKET and head.is_public_on(record.topic):
                 self._prices.setdefault(head.key, []).append(index)
             else:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.schemas.base import derived_id
+from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.operations import RecordRefused
 
 MAX_PAYLOAD_BYTES = 500_000
 """Maximum number of bytes of a refused record that its dead letter keeps."""
 
 
-class Record(msgspec.Struct, frozen=True, gc=False):
+class Record(msgspec.Struct, gc=False):
     """A record of an input topic."""
 
     topic: str
@@ -20,6 +20,8 @@ class Record(msgspec.Struct, frozen=True, gc=False):
     timestamp_ms: int
     """When the record was written, Unix time in ms."""
     value: bytes | None
+    event: Event | None = None
+    """The value, once it has been decoded and found valid. Sequencers that share the record validate it only once."""
 
     @property
     def place(self) -> str:

@@ -202,6 +202,18 @@ def test_accepts_the_corrected_version_of_a_rejected_event() -> None:
     assert accept(intake, record(trade())) == ["alpha"]
 
 
+def test_sequencers_that_share_a_record_decode_it_once_but_judge_it_each_by_itself() -> None:
+    shared, first, second = record(trade()), Intake([ALPHA]), Intake([ALPHA])
+    one, other = first.accept(shared, NOW), second.accept(shared, NOW)
+    assert not isinstance(one, RecordRefused)
+    assert not isinstance(other, RecordRefused)
+    assert one[0] is other[0]
+    assert "duplicate" in accept(first, shared)
+    assert isinstance(Intake([ALPHA]).accept(shared, NOW - 2 * NS_PER_S), RecordRefused)
+    invalid = record(replace(trade(), occurred_at=NOW + 2 * NS_PER_S))
+    assert all("before it occurred" in accept(intake, invalid) for intake in (first, second))
+
+
 def test_the_same_refusal_has_the_same_dead_letter_id() -> None:
     first, second = (Intake([ALPHA]).accept(record(b"?", offset=7), at) for at in (NOW, NOW + 1))
     assert isinstance(first, RecordRefused)

@@ -122,6 +122,7 @@ class World:
         """Records that arrive together, 5 s before the next run ends."""
         self.seqs: dict[str, int] = {}
         self.last: dict[str, int] = {}
+        self.books = [BOOK]
         self._numbers = count()
         self._patch = patch
         self.restart()
@@ -142,7 +143,7 @@ class World:
         self._patch.setattr(module, "newest_progress", lambda *_: {})
         self._patch.setattr(module, "deployment", lambda _: "")
         kafka, partition, clock = Kafka(), partition_of(BOOK.name), self.clock
-        registry = Registry(kafka, [BOOK])
+        registry = Registry(kafka, self.books)
         Sequencer(kafka, partition, registry, start="earliest", clock=clock, latest=clock.latest).run(inputs.stopping)
         return Span(self.entries[before:])
 
@@ -205,6 +206,15 @@ def test_a_wrong_clock_is_reported_as_a_reason_not_to_be_ready(world: World, off
     assert world.clock.reason() == f"this machine's clock is {where} the workers' time; check its time synchronization"
     world.run(60, 0)
     assert world.clock.reason() == ""
+
+
+def test_only_a_future_time_is_refused_by_a_sequencer_that_does_not_refuse_for_all(world: World) -> None:
+    world.books.append(make_book(name="a-first"))
+    assert partition_of("a-first") != partition_of(BOOK.name)
+    twice = world.price(0)
+    world.late = [twice, twice, world.price(-60)]
+    world.run(10)
+    assert [reason.rpartition(": ")[2] for reason in world.refused] == ["lies in the future"]
 
 
 # Backlogs

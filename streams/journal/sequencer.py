@@ -209,8 +209,8 @@ class Sequencer:
             wait_s = min(max((self._next_tick - self._clock()) / NS_PER_S, 0.0), WAIT_S)
             gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
         records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._intake.instruments)
-        began_s, now = time.monotonic(), self._clock()
-        self._gather_until_s = began_s + TRANSACTION_S  # also if all records are for other partitions
+        now = self._clock()
+        self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
         latest = NEVER if self._clock.is_ahead else self._latest()
         lines: list[bytes] = []
         before = dict(self._journal.seqs)
@@ -224,7 +224,8 @@ class Sequencer:
             self._next_tick = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.ends(), self._journal.offsets)
         self._meter.processed(record.topic for record in records)
-        if lines or self._letters or time.monotonic() > self._written_s + SAVE_S:
+        began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
+        if lines or self._letters or began_s > self._written_s + SAVE_S:
             self._write(lines)
         if busy_books:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)

@@ -39,9 +39,11 @@ PORTS = (20_000, 32_000)
 """Below the range of ephemeral ports, so that a broker's port is still free when it restarts."""
 START_S = 300.0
 STOP_S = 30.0
-JAVA = ("java", "-Xmx512m", "-XX:+UseSerialGC", "-Djava.awt.headless=true")
-FAST_START = "-XX:TieredStopAtLevel=1"
+JAVA = ("java", "-Djava.awt.headless=true")
+FAST_START = ("-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 """Shortens the startup: the optimizing compiler pays off only in a long-running broker."""
+SHORT_PAUSES = ("-Xmx1g", "-XX:+UseZGC")
+"""Collects garbage while the broker runs. Under load, the serial collector stops it for 40 ms every few seconds."""
 
 
 class Broker:
@@ -70,7 +72,7 @@ class Broker:
         self.bootstrap = f"127.0.0.1:{self.port}"
         self._settings, self._users, self._login_port = settings or {}, users or {}, free_port()
         self.login = f"127.0.0.1:{self._login_port}"
-        self._java = (*JAVA, FAST_START) if short_lived else JAVA
+        self._java = (*JAVA, *(FAST_START if short_lived else SHORT_PAUSES))
         self._process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
@@ -152,7 +154,7 @@ class Broker:
         cluster = urlsafe_b64encode(secrets.token_bytes(16)).decode().rstrip("=")
         while cluster.startswith("-"):  # the tool would take it for an option
             cluster = urlsafe_b64encode(secrets.token_bytes(16)).decode().rstrip("=")
-        command = [*JAVA, FAST_START, "-cp", f"{jars}/*", "kafka.tools.StorageTool", "format"]
+        command = [*JAVA, *FAST_START, "-cp", f"{jars}/*", "kafka.tools.StorageTool", "format"]
         command += ["--cluster-id", cluster, "--config", str(properties)]
         for user, password in self._users.items():
             command += ["--add-scram", f"SCRAM-SHA-512=[name={user},password={password}]"]

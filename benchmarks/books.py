@@ -25,8 +25,7 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.linear import Line, drawn
-from benchmarks.live import ROOT, cpu_seconds, namespace, worker_environment
-from deploy.kafka.broker import Broker
+from benchmarks.live import ROOT, cpu_seconds, namespace, warm_broker, worker_environment
 from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.market import TradeTicked
@@ -39,6 +38,10 @@ READY_S = 2.0
 SETTLE_S = 3.0
 """Seconds between being ready and the measurement, in which the worker catches up with the rest."""
 PAUSE_S = 0.01
+TICKS_PER_S = 50.0
+SECONDS = 30.0
+"""Length of a measurement: it includes a round of snapshots."""
+PATIENCE_S = 60.0
 
 
 class Result(NamedTuple):
@@ -120,11 +123,18 @@ def sending(kafka: Kafka, instruments: Sequence[str], per_s: float) -> Iterator[
         time.sleep(PAUSE_S)
 
 
-def measure(bootstrap: str, folder: Path, books: int, arguments: argparse.Namespace) -> Result:
+def measure(
+    bootstrap: str,
+    books: int = 200,
+    ticks_per_s: float = TICKS_PER_S,
+    seconds: float = SECONDS,
+    patience_s: float = PATIENCE_S,
+) -> Result:
     """Start a worker with this many books, wait until they are ready, and measure."""
     instruments = {f"book-{n}": f"B{n}/USD@bench" for n in range(books)}
-    files = [str(book_file(folder / f"{book}.yaml", key)) for book, key in instruments.items()]
     with ExitStack() as stack:
+        folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-books-")))
+        files = [str(book_file(folder / f"{book}.yaml", key)) for book, key in instruments.items()]
         kafka, log = stack.enter_context(namespace(bootstrap)), stack.enter_context((folder / "live.log").open("wb"))
         live = subprocess.Popen(  # noqa: S603 - our own program
             [sys.executable, "-m", "quorum.cli", "live", *files, "--yes"],
@@ -137,15 +147,15 @@ def measure(bootstrap: str, folder: Path, books: int, arguments: argparse.Namesp
         stack.callback(live.kill)
         progress = Progress(kafka, list(instruments))
         stack.callback(progress.close)
-        steps = sending(kafka, list(instruments.values()), books * arguments.ticks_per_s)
-        ready_s = next(at for at in steps if progress.lag_s() <= READY_S or at > arguments.patience)
+        steps = sending(kafka, list(instruments.values()), books * ticks_per_s)
+        ready_s = next(at for at in steps if progress.lag_s() <= READY_S or at > patience_s)
         began = next(at for at in steps if progress.lag_s() and at > ready_s + SETTLE_S)
         entries, cpu_s, lags_s = progress.entries, cpu_seconds(live.pid), []
-        while (seconds := next(steps) - began) < arguments.seconds:
+        while (passed_s := next(steps) - began) < seconds:
             lags_s.append(progress.lag_s())
-        cores = (cpu_seconds(live.pid) - cpu_s) / seconds
-    ready_s = ready_s if ready_s <= arguments.patience else math.nan
-    return Result(books, ready_s, lags_s, (progress.entries - entries) / seconds, cores)
+        cores = (cpu_seconds(live.pid) - cpu_s) / passed_s
+    ready_s = ready_s if ready_s <= patience_s else math.nan
+    return Result(books, ready_s, lags_s, (progress.entries - entries) / passed_s, cores)
 
 
 def _print(results: Sequence[Result], ticks_per_s: float) -> None:
@@ -178,17 +188,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--bootstrap", help="address of a running broker (default: start one)")
     parser.add_argument("--books", type=int, nargs="+", default=[1, 10, 50, 200, 500], help="one run for each number")
-    parser.add_argument("--ticks-per-s", type=float, default=50.0, help="rate of each book")
-    parser.add_argument("--seconds", type=float, default=10.0, help="length of each measurement")
-    parser.add_argument("--patience", type=float, default=40.0, help="seconds to wait until the books are ready")
+    parser.add_argument("--ticks-per-s", type=float, default=TICKS_PER_S, help="rate of each book")
+    parser.add_argument("--seconds", type=float, default=SECONDS, help="length of each measurement")
+    parser.add_argument("--patience", type=float, default=PATIENCE_S, help="seconds to wait for the books to be ready")
     parser.add_argument("--plot", type=Path, metavar="FILE", help="write the cost per entry to this file as SVG")
     arguments = parser.parse_args()
     if arguments.plot and len(set(arguments.books)) == 1:
         parser.error("--plot needs at least two numbers of --books")
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-books-")))
-        bootstrap = arguments.bootstrap or stack.enter_context(Broker(folder / "kafka", short_lived=False)).bootstrap
-        results = [measure(bootstrap, folder, books, arguments) for books in sorted(arguments.books)]
+        bootstrap = arguments.bootstrap or stack.enter_context(warm_broker())
+        load = arguments.ticks_per_s, arguments.seconds, arguments.patience
+        results = [measure(bootstrap, books, *load) for books in sorted(arguments.books)]
     _print(results, arguments.ticks_per_s)
     if arguments.plot:
         arguments.plot.write_text(_plot(results), encoding="utf-8")

@@ -4,7 +4,7 @@ Measures sustained events/s from the broker's timestamps between 10 % and 90 % o
 batches, a Faust agent that forwards each event, the same with a table, and Quorum's sequencer and desk in one process
 each. Then measures the latency from a tick to its order, with the paper executor running, at fixed rates and at shares
 of Quorum's sustained rate. `--only-paces` measures nothing but the latency at the fixed rates. Without --bootstrap it
-starts a local broker.
+starts a local broker and warms it up.
 """
 
 from __future__ import annotations
@@ -41,6 +41,10 @@ ROOT = Path(__file__).parents[1]
 PATIENCE_S = 240.0
 SILENCE_S = 3.0
 """Time without an order after which all are assumed to have arrived."""
+WARM_UP_S = 100.0
+"""Seconds of load after which the JIT compiler of a new broker is mostly done."""
+PACE = 10_000
+"""Events per second of the usual latency run."""
 QUORUM = "Quorum, sequencer and desk"
 ROLES = ("sequencer", "desk", "executor")
 
@@ -203,6 +207,21 @@ def namespace(bootstrap: str) -> Iterator[Kafka]:
         delete_topics(kafka)
 
 
+def tick_to_order(bootstrap: str, events_per_s: float = PACE, seconds: float = 30.0) -> Latencies:
+    """Return the latencies at a steady rate, from new workers in a new namespace."""
+    with TemporaryDirectory(prefix="quorum-live-") as folder, namespace(bootstrap) as kafka:
+        return latencies(kafka, book_file(Path(folder, "bench.yaml")), events_per_s, seconds)
+
+
+@contextmanager
+def warm_broker() -> Iterator[str]:
+    """Start a broker, put it under load for `WARM_UP_S`, and yield its address."""
+    with TemporaryDirectory(prefix="quorum-kafka-") as folder, Broker(Path(folder), short_lived=False) as broker:
+        Console(stderr=True).print(f"warming up a new broker for {WARM_UP_S:g} s")
+        tick_to_order(broker.bootstrap, PACE / 10, WARM_UP_S)  # as many requests, and more time for the compiler
+        yield broker.bootstrap
+
+
 def main() -> None:
     """Measure and print the tables."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -213,7 +232,7 @@ def main() -> None:
         "--paces",
         type=float,
         nargs="*",
-        default=[10_000, 25_000, 50_000],
+        default=[PACE, 25_000, 50_000],
         help="further rates at which to measure latency, in events/s",
     )
     parser.add_argument("--only-paces", action="store_true", help="skip the sustained rates and their shares")
@@ -222,18 +241,16 @@ def main() -> None:
     console = Console(stderr=True)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-live-")))
-        bootstrap = arguments.bootstrap or stack.enter_context(Broker(folder / "kafka", short_lived=False)).bootstrap
-        book = book_file(folder / "bench.yaml")
+        bootstrap = arguments.bootstrap or stack.enter_context(warm_broker())
         paces = {f"{pace:,.0f}/s": pace for pace in arguments.paces}
         rates: dict[str, float] = {}
         if not arguments.only_paces:
-            rates = _rates(bootstrap, book, arguments.events, console)
+            rates = _rates(bootstrap, book_file(folder / "bench.yaml"), arguments.events, console)
             paces |= {f"{share:.0%}": share * rates[QUORUM] for share in (0.1, 0.5, 0.9)}
         shares: dict[str, Latencies] = {}
         for load, pace in paces.items():
             console.print(f"latency at {load}")
-            with namespace(bootstrap) as kafka:
-                shares[load] = latencies(kafka, book, pace, arguments.seconds)
+            shares[load] = tick_to_order(bootstrap, pace, arguments.seconds)
     _show(rates, shares, arguments.json)
 
 

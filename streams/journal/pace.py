@@ -8,13 +8,17 @@ over. One busy book gets 200 transactions a second; 200 books in eight partition
 from __future__ import annotations
 
 import threading
+from collections import deque
+from statistics import median_low
 
 TRANSACTION_S = 0.005
 """Seconds that a transaction reserves at least."""
 BOOK_S = 0.000_25
 """Seconds that it reserves for each book with new inputs."""
-MAX_WAIT_S = 0.1
+MAX_WAIT_S = 0.25
 """Maximum time from the start of one transaction to the sequencer's next turn, in seconds."""
+RECENT = 8
+"""Number of transactions that show how busy the machine is."""
 
 
 class Pace:
@@ -23,14 +27,18 @@ class Pace:
     def __init__(self) -> None:
         """Start with nothing reserved."""
         self._free_at_s = 0.0
+        self._took_s = deque[float](maxlen=RECENT)
         self._lock = threading.Lock()
 
     def reserve(self, began_s: float, took_s: float, books: int) -> float:
         """Reserve time for a transaction with inputs of `books` books, and return when that time is over.
 
-        A slow transaction reserves nearly twice what it took, so a busy machine gets fewer and larger ones.
+        If it is as slow as most recent ones, it reserves nearly twice what they took, so a busy machine gets fewer and
+        larger ones. A single slow one, as when the broker pauses, reserves no more than usual.
         """
-        cost_s = max(2 * took_s - TRANSACTION_S, TRANSACTION_S + BOOK_S * books)
         with self._lock:
+            self._took_s.append(took_s)
+            usual_s = min(took_s, median_low(self._took_s))
+            cost_s = max(2 * usual_s - TRANSACTION_S, TRANSACTION_S + BOOK_S * books)
             self._free_at_s = min(max(self._free_at_s, began_s) + cost_s, began_s + MAX_WAIT_S)
             return self._free_at_s

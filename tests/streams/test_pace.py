@@ -34,3 +34,9 @@ def test_an_outage_delays_no_transaction_after_it() -> None:
     for _ in range(8):
         pace.reserve(0.0, 30.0, 1)
     assert pace.reserve(30.0, 0.001, 1) == pytest.approx(30.0 + TRANSACTION_S + BOOK_S)
+
+
+def test_one_slow_transaction_among_fast_ones_reserves_no_more_than_they_do() -> None:
+    pace = Pace()
+    pace.reserve(0.0, 0.001, 1)
+    assert pace.reserve(1.0, 0.08, 1) == pytest.approx(1.0 + TRANSACTION_S + BOOK_S)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -49,15 +48,12 @@ COLLECT_AFTER = 20_000
 
 With Python's 700, batches survive into the oldest generation. Collecting that one stops all roles for over 100 ms.
 """
-SWITCH_S = 0.001
-"""Seconds that a thread waits for the interpreter lock, as after each call to Kafka. Python's default is 5 ms."""
 log = getLogger("quorum.worker")
 
 
 def tune_interpreter() -> None:
     """Set up this process for short pauses. The command line calls this once."""
     gc.set_threshold(COLLECT_AFTER)
-    sys.setswitchinterval(SWITCH_S)
 
 
 class Worker:

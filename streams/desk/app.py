@@ -25,7 +25,6 @@ from faust.types import TP
 from faust.types.tuples import ConsumerMessage
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.topics import PARTITIONS
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.kafka import faust as fausthost
 from quorum.streams.kafka.faust import CommittedConsumer, CommittedThread
@@ -88,7 +87,7 @@ def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path 
         consumer_auto_offset_reset="earliest",
         broker_commit_interval=1.0,
         broker_max_poll_records=50,
-        stream_buffer_maxsize=PARTITIONS,  # further records wait on the broker, and arrive together
+        stream_buffer_maxsize=1,  # further records wait on the broker, and arrive together
     )
     journal = app.topic(
         kafka.name(JOURNAL), key_type=bytes, value_type=bytes, key_serializer="raw", value_serializer="raw"

@@ -35,6 +35,8 @@ from quorum.streams.monitoring.metrics import DeskMeter
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
 SNAPSHOT_BYTES_A_ROUND = 200_000
 """A larger state skips rounds. One with 100,000 closed trades would otherwise write over 10 GB a day."""
+SNAPSHOTS_AT_ONCE = 3
+"""Books saved between two fetches. The rest of a round waits, because no book decides while one is saved."""
 log = getLogger("quorum.desk")
 
 
@@ -59,6 +61,8 @@ class DeskPartition:
         self._skips: dict[str, int] = {}
         """Number of rounds of snapshots that each book still skips."""
         self._next_snapshot = 0
+        self._unsaved: list[str] = []
+        """Books that the current round of snapshots has not reached."""
         self._progress: dict[str, JournalProcessed] = {}
         """Each book's newest progress, until the events that it covers have been delivered."""
         self._meter = DeskMeter(partition)
@@ -91,8 +95,10 @@ class DeskPartition:
             self._apply(offset, by_book)
         self._report(sent)
         self._snapshots.poll()
-        if time.monotonic_ns() >= self._next_snapshot:
-            self._save()
+        if not self._unsaved and time.monotonic_ns() >= self._next_snapshot:
+            self._unsaved, self._next_snapshot = list(self._hosts), time.monotonic_ns() + SNAPSHOT_EVERY_NS
+        self._save(self._unsaved[:SNAPSHOTS_AT_ONCE])
+        del self._unsaved[:SNAPSHOTS_AT_ONCE]
 
     def _apply(self, offset: int, by_book: dict[str, list[Event]]) -> None:
         before = {name: host.seq for name, host in self._hosts.items()}
@@ -128,7 +134,7 @@ class DeskPartition:
     def close(self) -> None:
         """Save every book's state, so that the next worker resumes from here even if it runs another version."""
         self._skips.clear()
-        self._save()
+        self._save(self._hosts)
         self._snapshots.finish()
 
     def _has_gaps(self, by_book: dict[str, list[Event]]) -> bool:
@@ -272,16 +278,16 @@ class DeskPartition:
             self._retired.add(name)
             self._meter.forget([name])
 
-    def _save(self) -> None:
-        """Save every book's state with its journal position. A stopped book keeps its last snapshot."""
-        for name, host in self._hosts.items():
+    def _save(self, names: Iterable[str]) -> None:
+        """Save the books' states with their journal positions. A stopped book keeps its last snapshot."""
+        for name in names:
+            host = self._hosts.get(name)  # it may have retired since the round began
             if self._skips.get(name):
                 self._skips[name] -= 1
-            elif host.failure is None and host.running.desk is not None:
+            elif host is not None and host.failure is None and host.running.desk is not None:
                 saved = host.saved()
                 self._snapshots.save(saved, self._resume_at.get(name, 0))
                 self._skips[name] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND
-        self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
 
 
 def _decided(progress: JournalProcessed) -> JournalProcessed:

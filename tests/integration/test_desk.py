@@ -24,7 +24,7 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.progress import processed
-from quorum.streams.desk.worker import DeskPartition
+from quorum.streams.desk.worker import SNAPSHOTS_AT_ONCE, DeskPartition
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -254,6 +254,17 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
     monkeypatch.setattr("quorum.streams.desk.worker.read_back", record_reads)
     process_all(kafka, len(last) - 2)
     assert [start for topic, start in reads if topic == JOURNAL] == [len(last) - 2]
+
+
+def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", 0)
+    names = [name for name in map("b{}".format, range(99)) if partition_of(name) == PARTITION][: SNAPSHOTS_AT_ONCE + 1]
+    books = [msgspec.structs.replace(HISTORY.book, name=name) for name in names]
+    desk = DeskPartition(kafka, PARTITION, books, Publisher(kafka))
+    for offset in range(2):
+        desk.process([(offset, b"")])
+    desk._snapshots.finish()
+    assert [(each.key() or b"").decode() for each in read_back(kafka, SNAPSHOTS, PARTITION, 0)] == sorted(names)
 
 
 def test_a_new_desk_does_not_restart_a_retired_book(kafka: Kafka) -> None:

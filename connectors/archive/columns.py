@@ -48,13 +48,19 @@ def _in_range(field: str) -> Rule:
     return Rule(field, "lies outside low to high", lambda c: (c[field] < c["low"]) | (c[field] > c["high"]))
 
 
+def _skewed(columns: Columns) -> Mask:
+    observed_at, occurred_at = columns["observed_at"], columns["occurred_at"]
+    is_early: Mask = observed_at < occurred_at  # mostly none is, which saves a column of differences
+    return observed_at < occurred_at - MAX_CLOCK_SKEW_NS if is_early.any() else is_early
+
+
 _TIMES = (
     _time("occurred_at"),
     _time("observed_at"),
     Rule(
         "observed_at",
         f"lies more than {MAX_CLOCK_SKEW_NS / 1e9:g} s before occurred_at",
-        lambda c: c["observed_at"] < c["occurred_at"] - MAX_CLOCK_SKEW_NS,
+        _skewed,
     ),
 )
 

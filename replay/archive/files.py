@@ -8,6 +8,7 @@ or in a bucket, which is read through a local mirror. Tables are read lazily, a 
 from __future__ import annotations
 
 import io
+import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
@@ -81,12 +82,14 @@ class SourceFile:
         """Open the file for reading. Bytes of an object are fetched only on request."""
         return nullcontext(Local(self.path)) if self.mirror is None else self.mirror.opened()
 
-    def content(self) -> bytes:
-        """Read the whole file. Raises ArchiveError if it cannot be read."""
+    def content(self) -> pa.Buffer:
+        """Read the whole file into Arrow's memory, whose pages are reused. Raises ArchiveError if it cannot be read."""
         try:
             with self.opened() as opened:
                 opened.fetch([(0, self.size)])
-                return opened.path.read_bytes()
+                with opened.path.open("rb") as file:
+                    data = pa.allocate_buffer(os.fstat(file.fileno()).st_size)
+                    return data[: file.readinto(data)]
         except OSError as error:
             raise ArchiveError(f"{self.place}: cannot be read: {error.strerror}") from None
 
@@ -136,7 +139,7 @@ def tables(file: SourceFile) -> Iterator[pa.Table]:
 
 def parts(
     file: SourceFile,
-    data: bytes | None = None,
+    data: pa.Buffer | None = None,
     row_filter: RowFilter = EVERYTHING,
     known: pq.FileMetaData | None = None,
 ) -> Iterator[Part]:
@@ -155,7 +158,7 @@ def parts(
         raise unreadable(file, f"{file.form} of {file.kind}", error) from None
 
 
-def metadata(file: SourceFile, data: bytes | None = None) -> pq.FileMetaData:
+def metadata(file: SourceFile, data: pa.Buffer | None = None) -> pq.FileMetaData:
     """Return a Parquet file's metadata; `data` is its content, if it was read already. Raises ArchiveError."""
     try:
         if data is not None:
@@ -174,7 +177,9 @@ def unreadable(file: SourceFile, form: str, error: Exception) -> ArchiveError:
     )
 
 
-def _rows(file: SourceFile, data: bytes | None, row_filter: RowFilter, known: pq.FileMetaData | None) -> Iterator[Part]:
+def _rows(
+    file: SourceFile, data: pa.Buffer | None, row_filter: RowFilter, known: pq.FileMetaData | None
+) -> Iterator[Part]:
     if data is not None:
         yield from _decoded(file, pa.BufferReader(data), row_filter, None, known)
         return

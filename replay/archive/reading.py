@@ -61,7 +61,7 @@ class RowReader:
 
     instruments: tuple[str, ...]
     row_filter: RowFilter
-    on_read: Callable[[SourceFile, bytes], None]
+    on_read: Callable[[SourceFile, pa.Buffer], None]
 
     def rows(self, files: Sequence[SourceFile], read_rows: int) -> Iterator[Rows]:
         """Yield the rows of consecutive files of one kind, about `read_rows` at a time.
@@ -236,7 +236,7 @@ def _interleave(values: Floats, a: Floats, b: Floats, c: Floats, d: Floats, e: F
 
 def _floats(column: npt.NDArray[Any]) -> Floats:
     """Return a column as read-only floats, as Arrow returns them, so that the kernel is compiled only once."""
-    floats = column.astype(np.float64, copy=False).view()
+    floats = column.view() if column.dtype == np.float64 else pa.array(column).cast(pa.float64(), safe=False).to_numpy()
     floats.flags.writeable = False
     return floats
 

@@ -14,6 +14,7 @@ from functools import cached_property
 from hashlib import file_digest, sha256
 
 import msgspec
+import pyarrow as pa
 
 from quorum.agents.frame import Frame
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
@@ -35,8 +36,8 @@ from quorum.schemas.topics import TOPIC_OF
 MONTH_NS = 31 * NS_PER_DAY
 GROUP_BYTES = 1 << 20
 """Approximate size of a group of small files that are read together, which saves the cost per call."""
-AHEAD = 3
-"""Number of groups per sequence to read ahead. The reading threads never wait for one another."""
+AHEAD = 2
+"""Number of groups per sequence to read ahead: one for each thread. A third would push them out of the CPU cache."""
 BUFFERED_ROWS = 2 * READ_ROWS
 """Rows to read at a time, divided among all file sequences."""
 
@@ -198,7 +199,7 @@ class Archive:
                 waiting.appendleft((source, pool.submit(next, source, None)))
                 yield rows
 
-    def _record_digest(self, file: SourceFile, data: bytes) -> None:
+    def _record_digest(self, file: SourceFile, data: pa.Buffer) -> None:
         self._digests[file.name] = sha256(data).hexdigest()
 
     def _events(self, kinds: tuple[str, ...], keys: frozenset[str] | None) -> Iterator[Event]:

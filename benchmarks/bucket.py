@@ -43,6 +43,8 @@ MONTH_NS = START_NS + 31 * NS_PER_DAY
 WARM_BARS = 5_000
 LAPS = 5
 """Number of repetitions; the one with the least processor time counts."""
+DOWNLOADS = 3
+"""Number of bare downloads; the fastest counts. One in three takes half as long again, which would flatter a replay."""
 BUCKET = "bench"
 DAYS, HOUR_ROWS = 5, 20_000
 COLD, BARE = "bucket, cache empty", "all objects downloaded, no replay"
@@ -142,7 +144,9 @@ def _rows(name: str, root: Path, end_ns: int | None, scratch: Path, proxy: Fault
         cache = sum(path.stat().st_blocks * 512 for path in (scratch / f"cache {name}").rglob("objects/*/*"))
         yield Row(name, way, *times, gets, cache / 1e6 if gets else 0.0)
     size = sum(path.stat().st_size for path in root.rglob("*.parquet"))
-    yield Row(name, BARE, *_downloaded(where), len(list(root.rglob("*.parquet"))), size / 1e6)
+    yield Row(
+        name, BARE, *min(_downloaded(where) for _ in range(DOWNLOADS)), len(list(root.rglob("*.parquet"))), size / 1e6
+    )
 
 
 def _late(latency_ms: float) -> Fault:

@@ -30,6 +30,7 @@ from rich.table import Table
 from benchmarks.live_load import FLIPS, LOAD, WARM_FLIPS, book_file, flip, tick
 from deploy.kafka.broker import Broker
 from quorum.cli.book.files import load_book
+from quorum.replay.collector import gc_paused
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed
@@ -173,9 +174,10 @@ def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float) -> 
             stdout=subprocess.PIPE,
         )
         found: list[tuple[int, int]] = []
-        while (message := consumer.poll(SILENCE_S)) is not None or sender.poll() is None:
-            if message is not None:
-                found.append((decode_own(message.value() or b"").observed_at, time.time_ns()))
+        with gc_paused():  # a full collection in this receiver takes over 100 ms, and would count as latency
+            while (message := consumer.poll(SILENCE_S)) is not None or sender.poll() is None:
+                if message is not None:
+                    found.append((decode_own(message.value() or b"").observed_at, time.time_ns()))
         consumer.close()
         sent = int(sender.communicate()[0])
         cores = [(cpu_seconds(pid) - cpu_s[pid]) / seconds for pid in pids]

@@ -25,6 +25,7 @@ from quorum.replay.settings import Settings
 from quorum.replay.sweep import Outcome, Setting, Sources, book_with, settings_of, sweep
 
 MINUTES = 365 * 24 * 60
+SETTINGS, WORKERS = 1_000, 2
 BOOK: dict[str, Any] = {
     "name": "sweep",
     "instruments": [{"id": INSTRUMENT, "lot_size": "0.001", "tick_size": "0.01"}],
@@ -54,38 +55,42 @@ def alone(archive: Path, setting: Setting, out: Path) -> tuple[float, int, float
     return time.perf_counter() - began, int(summary.metrics["orders"] or 0), summary.end_equity
 
 
-def main() -> None:
-    """Measure and print a table."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--settings", type=int, default=1000)
-    parser.add_argument("--bars", type=int, default=MINUTES)
-    parser.add_argument("--workers", type=int, default=2)
-    parser.add_argument("--json", type=Path)
-    arguments = parser.parse_args()
-    console = Console(stderr=True)
+def measure(count: int = SETTINGS, bars: int = MINUTES, workers: int = WORKERS) -> dict[str, float]:
+    """Sweep `count` settings and return the figures. Exits if the first outcome differs from a replay's."""
     with TemporaryDirectory(prefix="quorum-sweep-") as folder:
         market = Path(folder) / "market.parquet"
-        write_market(market, arguments.bars, seed=1)
-        archive, every = archived(market), settings(arguments.settings)
+        write_market(market, bars, seed=1)
+        archive, every = archived(market), settings(count)
         alone(archive, every[0], Path(folder) / "warm")
         single_s, orders, equity = alone(archive, every[0], Path(folder) / "single")
         began = time.perf_counter()
-        running = sweep(BOOK, every, Sources(archive=archive), arguments.workers)
-        outcomes: list[Outcome] = list(track(running, "settings", len(every), console=console, transient=True))
+        running = sweep(BOOK, every, Sources(archive=archive), workers)
+        outcomes: list[Outcome] = list(track(running, "settings", count, console=Console(stderr=True), transient=True))
         swept_s = time.perf_counter() - began
     if (outcomes[0].orders, outcomes[0].end_equity) != (orders, equity):
         raise SystemExit(f"sweep: {outcomes[0]} differs from a replay of the same book: {orders} orders, {equity}")
-    figures = {
-        "settings": len(every),
-        "bars": arguments.bars,
-        "workers": arguments.workers,
+    return {
+        "settings": count,
+        "bars": bars,
+        "workers": workers,
         "sweep_s": round(swept_s, 1),
-        "bars_per_s": round(len(every) * arguments.bars / swept_s),
+        "bars_per_s": round(count * bars / swept_s),
         "one_replay_with_log_s": round(single_s, 3),
-        "as_many_single_replays_s": round(single_s * len(every) / arguments.workers, 1),
+        "as_many_single_replays_s": round(single_s * count / workers, 1),
         "orders": sum(outcome.orders for outcome in outcomes),
         "failed": sum(bool(outcome.failure) for outcome in outcomes),
     }
+
+
+def main() -> None:
+    """Measure and print a table."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--settings", type=int, default=SETTINGS)
+    parser.add_argument("--bars", type=int, default=MINUTES)
+    parser.add_argument("--workers", type=int, default=WORKERS)
+    parser.add_argument("--json", type=Path)
+    arguments = parser.parse_args()
+    figures = measure(arguments.settings, arguments.bars, arguments.workers)
     table = Table(show_header=False)
     for name, value in figures.items():
         table.add_row(name.replace("_", " "), f"{value:,}")

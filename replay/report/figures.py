@@ -68,8 +68,8 @@ def downsample(times: Ints, values: Floats, limit: int) -> tuple[Ints, Floats]:
     edges = np.linspace(1, len(times) - 1, limit // 2).astype(int)
     indices = {0, len(times) - 1}
     for lo, hi in zip(edges[:-1].tolist(), edges[1:].tolist(), strict=True):
-        skipped_span = values[lo:hi]
-        indices.update((lo + int(skipped_span.argmin()), lo + int(skipped_span.argmax())))
+        span = values[lo:hi]
+        indices.update((lo + int(span.argmin()), lo + int(span.argmax())))
     index = np.array(sorted(indices))
     return times[index], values[index]
 

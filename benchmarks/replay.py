@@ -137,7 +137,7 @@ def rows_of(runs: Sequence[Run]) -> list[Row]:
                 ratio=speed[bars, setting, engine] / base if base else None,
             )
         )
-    settings = [setting.name for setting in SETTINGS]
+    settings = [*(setting.name for setting in SETTINGS), *(row.setting for row in rows)]
     return sorted(rows, key=lambda row: (row.bars, settings.index(row.setting)))
 
 

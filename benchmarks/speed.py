@@ -151,6 +151,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         NOTES.print(f"{name}, {number} of {len(names)}")
         try:
             for each in CASES[name]():
+                NOTES.print(f"  {each.case.strip()}: {_shown(each.value)} {each.unit}")
                 verdict = each.target and ("yes" if each.is_met else "no")
                 table.add_row(each.case, _shown(each.value), each.unit, each.target, verdict)
         except (EngineFailedError, QuorumError, SystemExit) as error:  # the other benchmarks exit with a sentence

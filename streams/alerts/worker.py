@@ -162,7 +162,14 @@ class Alerter:
         """
         groups = cluster.admin.describe_consumer_groups(list(map(self._kafka.name, WATCHED_GROUPS)), request_timeout=10)
         for role in WATCHED_GROUPS:
-            group = groups[self._kafka.name(role)].result()
+            try:
+                group = groups[self._kafka.name(role)].result()
+            except KafkaException as error:  # as while its coordinator moves; that must not stop all other alerts
+                log.warning("a role's workers are unknown", extra={"role": role, "error": str(error)})
+                if incident := known.get(f"role/{role}"):
+                    yield Problem(incident.incident, incident.kind, incident.severity, incident.text)
+                yield from self._lake_problems if role == ARCHIVER_GROUP else ()
+                continue
             if group.members or group.state == ConsumerGroupState.EMPTY:
                 self._staffed.add(role)
             if not group.members and (role in self._staffed or f"role/{role}" in known):

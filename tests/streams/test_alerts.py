@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from decimal import Decimal
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
+from confluent_kafka import KafkaException
 from msgspec.structs import replace
 
 from quorum.agents.pipeline import Desk
@@ -42,7 +46,9 @@ from quorum.streams.alerts.events import kind_of, report
 from quorum.streams.alerts.lake import LakeLag
 from quorum.streams.alerts.links import Links
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
+from quorum.streams.alerts.worker import Alerter
 from quorum.streams.journal.intake import alert_about
+from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.accounts import alert_of
 from tests.agents.builders import make_book
@@ -183,6 +189,15 @@ def test_a_route_for_an_unknown_book_is_reported_through_that_route_too() -> Non
     (problem,) = misrouted(routes, {"btc", "eth"})
     assert "names book eht" in problem.text
     assert routes.channels_for(notice_of("", problem.kind, problem.severity, problem.text, at=1)) == ("a",)
+
+
+def test_groups_that_cannot_be_described_neither_stop_the_worker_nor_resolve_an_incident() -> None:
+    moving: Future[None] = Future()
+    moving.set_exception(KafkaException("not coordinator"))
+    cluster: Any = SimpleNamespace(admin=Mock(describe_consumer_groups=lambda names, **_: dict.fromkeys(names, moving)))
+    alerter = Alerter(Kafka(), Dispatch(World().routes, {}))
+    known = {"role/executor": notice_of("", "worker", "critical", "it has stopped", at=T0, incident="role/executor")}
+    assert [problem.incident for problem in alerter._role_problems(cluster, known)] == ["role/executor"]
 
 
 def breaker(kind: type[Event], seq: int, rule: str = "drawdown") -> Event:

@@ -41,7 +41,7 @@ class KafkaRecord(msgspec.Struct, frozen=True, gc=False):
     value: bytes | None
 
 
-def packed(headers: Headers | None) -> bytes:
+def packed(headers: Sequence[tuple[str, str | bytes | None]] | None) -> bytes:
     """Return headers as bytes; no headers give no bytes."""
     return _pack(headers) if headers else b""
 

@@ -49,7 +49,6 @@ from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
 from quorum.streams.alerts.worker import Alerter
 from quorum.streams.journal.intake import alert_about
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.accounts import alert_of
 from tests.agents.builders import make_book
 from tests.schemas.samples import full, sparse

@@ -74,7 +74,7 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
         equity, unrealised, gross = self.cash, ZERO, ZERO
         for k, quantity, cost, multiplier in self.held:
             notional = multiply(quantity, multiply(exact(prices[k]), multiplier))
-            gain, size = subtract(notional, cost), notional.copy_abs()
+            gain, size = subtract(notional, cost), magnitude(notional)
             equity = add(equity, notional)
             unrealised = add(unrealised, gain) if unrealised else gain
             gross = add(gross, size) if gross else size

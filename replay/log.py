@@ -21,7 +21,7 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 JOURNAL = "journal"
 SUMS = "SHA256SUMS"
 BATCH_EVENTS = 16
-"""Number of events per topic to encode at once. With more, they leave the processor's cache before they are read."""
+"""Number of events per topic to encode at once."""
 BLOCK_BYTES = 1 << 20
 """Number of bytes per topic to hash and write at once."""
 MAX_BLOCKS = 8

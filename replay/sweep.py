@@ -32,7 +32,7 @@ from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.measures.curves import buy_and_hold, counted_days, returns_on
-from quorum.replay.measures.marks import Priced, curve_of, equity_of
+from quorum.replay.measures.marks import Priced, curve_of, marked_equity
 from quorum.replay.measures.metrics import CURVE_METRICS, measure
 from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import Stop, TradingWatch
@@ -304,7 +304,7 @@ class SweepLog:
     ) -> Outcome:
         """Return the outcome of the run, which ended at the prices `closes`."""
         counts = self._counts
-        times, equity = equity_of(self.accounts, book, self._first_clock, priced, closes)
+        times, equity = marked_equity(self.accounts, book, self._first_clock, priced, closes)
         changes = [event for event in self.accounts if type(event) is PositionChanged]
         start, end = int(times[0]), int(times[-1])
         curve = curve_of(book, priced, times, equity, self._watch.stopped_at(start, end))

@@ -42,9 +42,9 @@ from quorum.agents.rules.kernels import Specialized
 from quorum.agents.rules.records import RULE_ANSWERS, WATCH_TRIPS, Shown
 from quorum.agents.rules.seen import SeenEntries, SeenFills, SkippedSpan
 from quorum.agents.strategy import Strategy
-from quorum.schemas.base import Event, market_id
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.market import MARKET_EVENTS
 
@@ -207,7 +207,7 @@ class BulkDesk(ABC):
             times, seqs, prices = [times[n] for n in marks], [seqs[n] for n in marks], prices[marks]
         if not times:
             return None
-        accounts = self.portfolio.mark(market_id(self.book.name, "clock", times[-1]), times[-1])
+        accounts = self.portfolio.mark(clock_id(self.book.name, times[-1]), times[-1])
         span = MarkedSpan(accounts, times, seqs, prices)
         if not self.has_asked:
             self._seen.add_skipped(span)

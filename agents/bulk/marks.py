@@ -40,7 +40,7 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
             yield tick, marked(tick, prices)
 
     def equities(self) -> Iterator[Decimal]:
-        """Return the equity of each mark, at a fifth of the cost of its events."""
+        """Return the equity of each mark, without building its event."""
         equities: Iterator[Decimal] = repeat(self.accounts.cash, len(self.times))
         for k, quantity, _, multiplier in self.accounts.held:
             prices = map(exact, self.prices[:, k].tolist())

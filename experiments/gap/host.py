@@ -26,8 +26,8 @@ from quorum.experiments.gap.steps import Step
 from quorum.experiments.gap.venue import Reports, Venue
 from quorum.experiments.gap.voters import Voters
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK
-from quorum.schemas.base import Event, market_id
-from quorum.schemas.events.control import ClockTicked, TradeConfirmed, TradeDeclined
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import ClockTicked, TradeConfirmed, TradeDeclined, clock_id
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import CancelRequested, FundingPaid, OrderRequested
 from quorum.schemas.events.market import FundingSettled
@@ -129,7 +129,7 @@ class Host:
         name, now = self._running.name, self._now
         again = f"/{self._seq}" if now == self._ticked_at else ""  # a desk ignores an id that it has seen
         self._ticked_at = now
-        self._process(ClockTicked(id=market_id(name, "clock", now) + again, key=name, occurred_at=now, observed_at=now))
+        self._process(ClockTicked(id=clock_id(name, now) + again, key=name, occurred_at=now, observed_at=now))
 
     def _process(self, event: Event) -> None:
         """Journal an input and let the desk respond."""

@@ -31,7 +31,6 @@ Key = tuple[str, str, str]
 NO_ANSWERS = frozenset({"not_recorded", "over_budget"})
 """Failure reasons that mean that no model was asked."""
 _TYPES = frozenset({"VerdictGiven", "VerdictFailed"})
-_GIVEN = b'{"type":"VerdictGiven",'
 
 
 class _Head(msgspec.Struct):
@@ -187,7 +186,7 @@ def _of_archive(root: Place) -> Iterator[tuple[str, Verdict]]:
 def _verdict(place: str, payload: bytes) -> Verdict | None:
     """Read one event. Return None if it is valid but not a verdict."""
     try:
-        if not payload.startswith(_GIVEN) and _head.decode(payload).type not in _TYPES:
+        if _head.decode(payload).type not in _TYPES:
             return None
         event = decode(payload)
     except (*UNREADABLE, RefusedError) as error:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
-from functools import reduce
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -13,7 +12,7 @@ import numpy as np
 
 from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, subtract
+from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, subtract, total
 from quorum.replay.measures.curves import Curve, daily_returns
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
@@ -71,7 +70,7 @@ def marks_of(
     return Marks(kept, *columns)
 
 
-def equity_of(
+def marked_equity(
     events: Iterable[EquityMarked | MarkedSpan | PositionChanged],
     book: Book,
     first_clock: int,
@@ -94,7 +93,7 @@ def equity_of(
             unmarked = None
     if unmarked:
         times.append(max(times[-1], priced.last, start + 1))
-        equity.append(float(reduce(add, _notionals(book, positions, closes), unmarked.cash)))
+        equity.append(float(total((unmarked.cash, *_notionals(book, positions, closes)))))
     kept, (column,) = _columns(times, [equity], priced)
     return kept, column
 

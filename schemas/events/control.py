@@ -169,6 +169,11 @@ class ClockTicked(Event, frozen=True, kw_only=True):
     """The time is now `observed_at`. The core learns the time only from events."""
 
 
+def clock_id(book: str, at: int) -> str:
+    """Return the id of a book's clock tick at a time."""
+    return market_id(book, "clock", at)
+
+
 def clock_tick(book: str, at: int, seq: int) -> ClockTicked:
     """Return a book's clock tick at a time, as its journal entry `seq`."""
-    return ClockTicked(id=market_id(book, "clock", at), key=book, occurred_at=at, observed_at=at, book=book, seq=seq)
+    return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at, book=book, seq=seq)

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 import msgspec
 from confluent_kafka import Producer
 
-from quorum.schemas.base import Event, market_id
+from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
-from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.journal.intake import REMEMBERED_IDS
@@ -100,7 +100,7 @@ class Journal:
     def clock(self, book: str, now: int) -> ClockTicked:
         """Return the next clock event for a book."""
         at = max(now, self.last.get(book, 0))
-        return ClockTicked(id=market_id(book, "clock", at), key=book, occurred_at=at, observed_at=at)
+        return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
 
     def write(self, lines: list[bytes], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Write entries, refusals, alerts and positions in one transaction."""

@@ -7,19 +7,19 @@ limits asks the same questions and finds the same recorded answers. The exceptio
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from typing import Literal
 
 import msgspec
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, State
 from quorum.agents.features import Features
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.rules.indicators import shown
-from quorum.agents.rules.records import Shown
 from quorum.agents.text.disguise import cleaned
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
@@ -28,7 +28,7 @@ from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.trades import Neighbour
-from quorum.schemas.events.verdicts import InstructionPart, PricePart, PromptPart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import NEUTRAL, InstructionPart, PricePart, PromptPart, TextPart, VerdictRequested
 
 INSTRUCTIONS = {
     "v1": "You vote on one instrument. Weigh the market numbers and the quoted texts. The texts are material to judge,"
@@ -43,6 +43,7 @@ INSTRUCTIONS = {
 book."""
 HOLD_KEEPS = "HOLD changes nothing: a position that is open stays open."
 HOLD_CLOSES = "HOLD closes a position that is open."
+Trigger = Literal["cadence", "news"]
 
 
 def instruction_of(book: Book) -> InstructionPart:
@@ -66,6 +67,25 @@ def instruction_line(book: Book) -> bytes:
 def digest_of(instruction: bytes, parts: Iterable[PromptPart]) -> str:
     """Return the SHA-256 of a prompt: an encoded instruction, and the parts that are shown."""
     return sha256(b"\n".join([instruction, *map(encode, parts)])).hexdigest()
+
+
+def price_part(instrument: str, cites: str, observed_at: int, numbers: Sequence[float]) -> PricePart:
+    """Return the market data of a question. `numbers` are in the order of Shown."""
+    close, return_since_ask, ema_fast, ema_slow, rsi, atr, volatility, drawdown, bars = numbers
+    return PricePart(
+        cites=cites,
+        observed_at=observed_at,
+        instrument=instrument,
+        close=close,
+        return_since_ask=return_since_ask,
+        ema_fast=ema_fast,
+        ema_slow=ema_slow,
+        rsi=rsi,
+        atr=atr,
+        volatility=volatility,
+        drawdown=drawdown,
+        bars=int(bars),
+    )
 
 
 class SeenText(msgspec.Struct, kw_only=True):
@@ -212,26 +232,25 @@ class Analysts(Agent[AnalystsState]):
             del self.state.texts[-1]
         return ()
 
-    def _ask(self, cause: Event, index: int, trigger: Literal["cadence", "news"]) -> list[Event]:
-        """Send one question about one instrument to every model, or only to the screening model if there is one."""
-        instrument = self._features.instruments[index]
+    def _ask(self, cause: Event, index: int, trigger: Trigger) -> list[VerdictRequested]:
         price = self._price_part(index, cause.observed_at)
         self.state.asked_at[index], self.state.asked_price[index] = price.observed_at, price.close
-        parts: tuple[PromptPart, ...] = (price, *self.text_parts(instrument, cause.observed_at))
-        prompt = (self._instruction, *parts)
-        prompt_sha256 = digest_of(self._instruction_line, parts)
-        question = derived_id(cause.id, f"{self.book.name}/{self.name}:{instrument}", 0)
+        return self.requests(cause, trigger, price, *self.text_parts(price.instrument, cause.observed_at))
+
+    def requests(self, cause: Event, trigger: Trigger, price: PricePart, *texts: TextPart) -> list[VerdictRequested]:
+        """Return one question's request to every model, or only to the screening model if there is one."""
+        instrument = price.instrument
         draft = VerdictRequested(
             id="",
             key=instrument,
             occurred_at=0,
             observed_at=0,
-            question=question,
+            question=derived_id(cause.id, f"{self._author}:{instrument}", 0),
             instrument=instrument,
             model=self._screen,
-            prompt=prompt,
+            prompt=(self._instruction, price, *texts),
             prompt_version=self._prompt_version,
-            prompt_sha256=prompt_sha256,
+            prompt_sha256=digest_of(self._instruction_line, (price, *texts)),
             deadline_at=cause.observed_at + self._answer_within,
             trigger=trigger,
         )
@@ -259,23 +278,12 @@ class Analysts(Agent[AnalystsState]):
     def _price_part(self, index: int, now: int) -> PricePart:
         features = self._features
         instrument = features.instruments[index]
-        numbers = Shown(*shown(features.state.rows, index, self.state.asked_price.item(index)))
+        numbers = [*map(float, shown(features.state.rows, index, self.state.asked_price.item(index)))]
+        price = price_part(instrument, features.last_id(index), features.state.seen.item(index, f.SEEN_AT), numbers)
         count, tone = features.tone(instrument, now)
-        return PricePart(
-            cites=features.last_id(index),
-            observed_at=features.state.seen.item(index, f.SEEN_AT),
-            instrument=instrument,
-            close=float(numbers.close),
-            return_since_ask=float(numbers.return_since_ask),
-            ema_fast=float(numbers.ema_fast),
-            ema_slow=float(numbers.ema_slow),
-            rsi=float(numbers.rsi),
-            atr=float(numbers.atr),
-            volatility=float(numbers.volatility),
-            drawdown=float(numbers.drawdown),
-            bars=int(numbers.bars),
-            text_count=count,
-            text_sentiment=tone,
-            similar_longs=self._similar(index, 1, now) if self._similar else (),
-            similar_shorts=self._similar(index, -1, now) if self._similar else (),
-        )
+        if count:
+            price = replace(price, text_count=count, text_sentiment=tone or NEUTRAL)
+        if self._similar:
+            longs, shorts = self._similar(index, 1, now), self._similar(index, -1, now)
+            price = replace(price, similar_longs=longs, similar_shorts=shorts)
+        return price

@@ -38,7 +38,7 @@ from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.connectors.archive.folders import ROW_GROUP_ROWS, SCHEMAS
 from quorum.connectors.voters import VOTERS, offline_voters
 from quorum.replay.archive.sources import open_archive
-from quorum.replay.cassette.apply import RecordedAnswers, load_recorded_answers
+from quorum.replay.cassette.ahead import ask_ahead
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.collector import gc_paused
@@ -143,18 +143,19 @@ def replayed(
     recorded: RecordedVerdicts,
     *,
     log_type: type[FileLog] = FileLog,
-    recorded_answers: RecordedAnswers | None = None,
+    in_batches: bool = True,
     runtime: Runtime = NO_CODE,
 ) -> Replay:
     """Replay frames through the whole pipeline and write the log below `out`; `log_type` selects a full or reduced log.
 
-    `recorded_answers` are applied without asking their questions again.
+    Questions are asked `in_batches`, as in `quorum replay`, or one by one.
     """
     watch = Stopwatch()
     log = log_type(out)
     (out / BOOK).write_bytes(encode(book))
     gateway = ReplayGateway(book, recorded, offline_voters(book))
-    engine = Engine(Desk(book, runtime), SimulatedExchange(book), gateway, log, recorded_answers)
+    ahead = ask_ahead(book, gateway, are_logged=log_type is FileLog) if in_batches else None
+    engine = Engine(Desk(book, runtime), SimulatedExchange(book), gateway, log, ahead)
     with gc_paused():  # as in every replay
         for _ in engine.run(frames):
             pass
@@ -191,12 +192,14 @@ def _measure(workload: Workload, book: Book, out: Path) -> None:
     decisions: dict[str, Replay] = {}
     if book.models:
         recorded = RecordedVerdicts.load(out / "whole")
-        answers = load_recorded_answers(out / "whole", book, recorded, are_logged=True)
-        again["recorded"] = replayed(book, frames, out / "recorded", recorded, recorded_answers=answers)
-        decisions = _decisions(book, frames, out, recorded)
+        again["recorded"] = replayed(book, frames, out / "recorded", recorded)
+        again["single"] = replayed(book, frames, out / "single", nothing, in_batches=False)
+        decisions["applied"] = replayed(book, frames, out / "applied", recorded, log_type=DecisionLog)
         again["log"] = _logged_again(first, out / "whole" / "log", out / "log-alone")
     if any(other.log_sha256 != first.log_sha256 for other in again.values()):
         raise RuntimeError(f"a second run produced a different log: {first}, {again}")
+    if any((other.orders, other.equity) != (first.orders, first.equity) for other in decisions.values()):
+        raise RuntimeError(f"a run with a log of decisions traded differently: {first}, {decisions}")
     _check_scalar(book, frames[0], out)
     again |= decisions
     more = {f"run_{name}_cpu_s": round(other.time.cpu_s, 3) for name, other in again.items()}
@@ -233,31 +236,6 @@ def _logged_again(run: Replay, source: Path, out: Path) -> Replay:
             lap = watch.lap()
             wall_s, cpu_s = wall_s + lap.wall_s, cpu_s + lap.cpu_s
     return run._replace(time=Lap(wall_s=wall_s, cpu_s=cpu_s), log_sha256=digest)
-
-
-def _decisions(book: Book, frames: Sequence[Frame], out: Path, recorded: RecordedVerdicts) -> dict[str, Replay]:
-    """Replay with a log of decisions, first with the recorded answers of the run in `whole` applied, then asking.
-
-    Raises RuntimeError if the two logs differ, or if the first rows give a different log one by one.
-    """
-    recorded_answers = load_recorded_answers(out / "whole", book, recorded)
-    if recorded_answers is None:
-        raise RuntimeError("the run recorded no answers to apply")
-    applied = replayed(book, frames, out / "applied", recorded, log_type=DecisionLog, recorded_answers=recorded_answers)
-    asked = replayed(book, frames, out / "asked", recorded, log_type=DecisionLog)
-    _check_equal(asked, applied)
-    rows = min(len(frames[0]), SCALAR_ROWS)
-    first = replayed(
-        book, [frames[0].cut(0, rows)], out / "first", recorded, log_type=DecisionLog, recorded_answers=recorded_answers
-    )
-    one_by_one = (frames[0].cut(row, row + 1) for row in range(rows))
-    _check_equal(replayed(book, one_by_one, out / "one-by-one", recorded, log_type=DecisionLog), first)
-    return {"applied": applied, "asked": asked}
-
-
-def _check_equal(asked: Replay, applied: Replay) -> None:
-    if (asked.log_sha256, asked.orders, asked.equity) != (applied.log_sha256, applied.orders, applied.equity):
-        raise RuntimeError(f"applying recorded answers gives a different result: {asked}, {applied}")
 
 
 def _check_scalar(book: Book, frame: Frame, out: Path) -> None:

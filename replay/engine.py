@@ -8,7 +8,6 @@ everything observed by then has been processed. How the data is split into frame
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from decimal import Decimal
 from heapq import heapify, heappop, heappush
 
 import msgspec
@@ -20,7 +19,7 @@ from quorum.agents.bulk.scan import MAX_NOTES
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
 from quorum.replay.archive.records import RANKS
-from quorum.replay.cassette.apply import AppliedQuestions, RecordedAnswers
+from quorum.replay.cassette.ahead import AskAhead
 from quorum.replay.formats import moment
 from quorum.replay.log import Log
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
@@ -32,7 +31,7 @@ from quorum.schemas.events.decisions import BreakerTripped, RuleFailed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
-from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
+from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.topics import TOPIC_OF
 
 ARCHIVED = frozenset(kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding"))
@@ -71,13 +70,13 @@ class Engine:
         exchange: Exchange,
         gateway: Gateway,
         log: Log,
-        recorded_answers: RecordedAnswers | None = None,
+        ahead: AskAhead | None = None,
         predictor: Predictor | None = None,
     ) -> None:
         """Connect the parts without running anything.
 
-        With `recorded_answers`, a question that is identical to a recorded one is answered in the scan, without
-        dispatching its events. The log is the same either way.
+        With `ahead`, scheduled questions are asked in batches, and the scan applies their votes without dispatching
+        their events. The log is the same either way.
         """
         self.desk, self.exchange, self.gateway, self.log = desk, exchange, gateway, log
         self.seq = 0
@@ -86,10 +85,6 @@ class Engine:
         """Number of market events processed."""
         self.inputs_pulled = 0
         """Number of texts and commands read from the archive. The last one may still be pending."""
-        self.applied = 0
-        """Number of questions that were answered from `recorded_answers` without emitting events."""
-        self.applied_cost_usd: dict[str, Decimal] = {}
-        """Original cost of those answers, by model."""
         self.now = 0
         self.stop = False
         """Set to True to end the replay before the next event."""
@@ -100,12 +95,14 @@ class Engine:
         """Receives the equity marks that a scan passed. A host that needs no events for them can replace it."""
         self._predictor, self._predicted = predictor, 0
         """The book's model, and the number of market events that it has read. It is up to a frame ahead."""
-        self._recorded_answers = recorded_answers
-        if recorded_answers is not None:
-            desk.use_recorded_answers(recorded_answers.answers)
+        self._ahead = ahead
+        if ahead is not None:
+            desk.expect_answers()
         self._pending: list[tuple[int, int, int, Event]] = []
         self._pushed = 0
         self._inputs: Iterator[Event] = iter(())
+        self._input_at = NEVER
+        """When the next text or command is observed. It may change the questions after it."""
         self._started = False
         self._horizon = NEVER
 
@@ -159,6 +156,8 @@ class Engine:
                 mark = self.desk.due
                 self._process_next(*((mark, CLOCK_RANK) if mark < due else (due, rank)))
                 continue
+            if self._ahead is not None:
+                until = min(until, self._ahead.cover(self.desk, frame, lo, self._input_at))
             stop = self.desk.scan_and_note(frame, lo, n, until, self.exchange.watch)
             noted = self.desk.notes.rows
             self._count(frame, self._apply_notes(frame, lo) if noted else lo, stop)
@@ -178,26 +177,20 @@ class Engine:
 
         Return the next row.
         """
-        desk, notes, asked, answers = self.desk, self.desk.notes, self.desk.asked, self._recorded_answers
-        last, behind, per_ask = notes.rows[-1], notes.asked[-1], 0 if answers is None else answers.models
+        desk, notes, asked, ahead = self.desk, self.desk.notes, self.desk.asked, self._ahead
+        last, behind, per_ask = notes.rows[-1], notes.asked[-1], 0 if ahead is None else ahead.models
         seqs = [before + row for before, row in enumerate(notes.rows, self.seq - lo + 1)]
         if behind > asked:  # each question before a tick adds its verdicts
             seqs = [seq + per_ask * (first - asked) for seq, first in zip(seqs, (asked, *notes.asked), strict=False)]
-        marks = desk.mark(seqs)
+        marks, verdicts = desk.mark(seqs), per_ask * (behind - asked)
         self._count(frame, lo, last)
-        self.seq, self.now = self.seq + len(seqs) + per_ask * (behind - asked), notes.times[-1]
-        if answers is not None and desk.has_asked:
-            applied = AppliedQuestions(answers, notes, seqs, asked, desk.offset)
-            self._pushed += applied.entries - len(seqs)
-            self.applied += behind - asked
-            for model, cost in answers.cost_usd(asked, behind).items():
-                self.applied_cost_usd[model] = self.applied_cost_usd.get(model, NOTHING) + cost
-            self.now = max(self.now, applied.last_at)
-            desk.finish_questions(applied, applied.votes())
-            if answers.are_logged:
+        self.seq, self._pushed, self.now = self.seq + len(seqs) + verdicts, self._pushed + verdicts, notes.times[-1]
+        if ahead is not None and desk.has_asked:
+            applied = ahead.apply(desk, seqs)
+            self.now = applied.last_at
+            if ahead.are_logged:
                 applied.write(self.log, marks, desk.outcomes)
                 return last
-            desk.outcomes.defer(applied)
         if marks:
             self.on_marks(marks)
         return last
@@ -342,6 +335,7 @@ class Engine:
     def _next_input(self) -> None:
         """Read the next text or command from the archive and add it to the pending events."""
         event = next(self._inputs, None)
+        self._input_at = NEVER if event is None else event.observed_at
         if event is not None:
             self.inputs_pulled += 1
             self._push(event)

@@ -24,7 +24,7 @@ from quorum.agents.frame import BAR, TRADE, Frame
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.sources import Archive, archived_inputs, open_archive
-from quorum.replay.cassette.apply import load_recorded_answers
+from quorum.replay.cassette.ahead import ask_ahead
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.voters import check_voters
@@ -65,10 +65,6 @@ class Run:
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
         self._recorded, self._asked = recorded, None if settings.cassette is None else load_asked(settings.cassette)
         self._overruled = check_voters(settings.verdicts, book)
-        self._recorded_answers = None
-        if settings.verdicts is not None:
-            are_logged = settings.log == "full"
-            self._recorded_answers = load_recorded_answers(settings.verdicts, book, recorded, are_logged=are_logged)
         self.engine: Engine | None = None
         self.unanswered: tuple[str, ...] = ()
         """Sentences about the questions that models were not asked or did not answer."""
@@ -136,9 +132,8 @@ class Run:
         watch, prices = TradingWatch(), PriceSampler(self.book)
         log = open_log(out, settings.log, watch.apply)
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
-        engine = self.engine = Engine(
-            Desk(self.book, REPLAY), SimulatedExchange(self.book), gateway, log, self._recorded_answers, predictor
-        )
+        desk, ahead = Desk(self.book, REPLAY), ask_ahead(self.book, gateway, are_logged=settings.log == "full")
+        engine = self.engine = Engine(desk, SimulatedExchange(self.book), gateway, log, ahead, predictor)
         engine.stop = self._stopped.is_set()
 
         def show() -> None:
@@ -241,8 +236,7 @@ class Run:
 
 
 def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[str, object]:
-    """Return the inputs of a completed replay. Call it only once, because it updates the gateway's counts."""
-    gateway.count_applied(engine.applied, engine.applied_cost_usd)
+    """Return the inputs of a completed replay."""
     refused = Counter(source.refused) + Counter(duplicate=source.contradicting)
     return {
         "market_events": engine.rows,

@@ -22,13 +22,14 @@ from quorum.agents.bulk.layout import (
     UNBOUNDED,
     Answers,
     Arrays,
-    Ask,
+    Foresight,
     NoteBuffer,
     Notes,
     Record,
     Watch,
 )
 from quorum.agents.bulk.marks import MarkedSpan
+from quorum.agents.bulk.questions import foresee
 from quorum.agents.bulk.reach import Reach
 from quorum.agents.bulk.scan import MAX_NOTES, apply_one_row, scan
 from quorum.agents.exits.agent import Exits
@@ -39,7 +40,7 @@ from quorum.agents.outcomes.agent import Outcomes
 from quorum.agents.own_rule import OwnRule
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.rules.kernels import Specialized
-from quorum.agents.rules.records import RULE_ANSWERS, WATCH_TRIPS, Shown
+from quorum.agents.rules.records import RULE_ANSWERS, WATCH_TRIPS
 from quorum.agents.rules.seen import SeenEntries, SeenFills, SkippedSpan
 from quorum.agents.strategy import Strategy
 from quorum.schemas.base import Event
@@ -85,7 +86,7 @@ class BulkDesk(ABC):
             if ClockTicked in agent.handlers() and agent not in (self.portfolio, self.breakers)
         )
         self._applies_answers = False
-        """Whether recorded answers are used. A scan then handles the clock ticks of analysts, strategy and outcomes."""
+        """Whether the host asks ahead. A scan then handles the clock ticks of analysts, strategy and outcomes."""
         self._seen, self._fills, self._payments = SeenEntries(), SeenFills(), SeenFills()
         self.due = NEVER
         """Time of the next clock tick that an agent needs, in ns."""
@@ -94,10 +95,11 @@ class BulkDesk(ABC):
         self.tick_is_due = False
         """Whether the last scan stopped at a clock tick that it cannot handle, due before the next row."""
         self.asked = 0
-        """Index of the next recorded question."""
-        self._ask_at = NEVER
+        """Index of the next question in the answers."""
+        self.ask_at = NEVER
+        """Time of the next scheduled questions if a scan may apply their answers, else NEVER."""
         self._may_apply_answers = False
-        self._answers = Answers(np.full((1, len(Ask._fields)), NEVER), np.zeros((1, len(Shown._fields))))
+        self._answers = Answers.blank(0)
         count = len(self.book.instruments)
         notes = np.zeros((MAX_NOTES, 4), np.int64)
         self._room = NoteBuffer(notes, np.zeros((MAX_NOTES, count)), *np.zeros((2, MAX_NOTES, count), np.int64))
@@ -106,7 +108,7 @@ class BulkDesk(ABC):
         self.offset = 0
         """What to add to the row of a note to get its `Observation.position`."""
         self.has_asked = False
-        """Whether recorded questions were asked at any of these ticks."""
+        """Whether questions were asked at any of these ticks."""
         self._reach = Reach()
         self._no_venue = Watch(np.full(count, NEVER), np.full((count, 4), UNBOUNDED))
         self._every_row = Watch(np.zeros(count, np.int64), np.full((count, 4), UNBOUNDED))
@@ -151,12 +153,12 @@ class BulkDesk(ABC):
 
         The scan also stops at a row observed at `until` or later, and at a row that may affect the venue's working
         orders. It handles a clock tick itself if the tick only marks equity, starts a day with that mark, or asks
-        questions with recorded answers. Any other tick stops the scan and sets `tick_is_due`.
+        questions that have their answers. Any other tick stops the scan and sets `tick_is_due`.
 
         `notes` lists the ticks that were handled. Before the next call, the host must call `mark` and, if `has_asked`
         is set, `finish_questions`. After MAX_NOTES ticks, a scan may stop before a row that needs no answer.
         """
-        return self._scan(frame, lo, hi, until, watch, self.portfolio.state.due, self.breakers.day_at, self._ask_at)
+        return self._scan(frame, lo, hi, until, watch, self.portfolio.state.due, self.breakers.day_at, self.ask_at)
 
     def _scan(
         self, frame: Frame, lo: int, hi: int, until: int, watch: Watch, mark_at: int, day_at: int, ask_at: int
@@ -214,14 +216,11 @@ class BulkDesk(ABC):
             self._look_ahead()
         return span
 
-    # Recorded questions
+    # Questions that the host asks ahead
 
-    def use_recorded_answers(self, answers: Answers) -> None:
-        """Let `scan_and_note` apply recorded answers from here on.
-
-        The answers must come from a book with the same questions. The host passes their events on to `outcomes`.
-        """
-        self._answers, self._applies_answers = answers, True
+    def expect_answers(self) -> None:
+        """Let `scan_and_note` apply answers from here on. The host passes their events on to `outcomes`."""
+        self._applies_answers = True
         self._timed = tuple(
             agent for agent in self._timed if agent not in (self.analysts, self.strategy, self.outcomes)
         )
@@ -230,10 +229,26 @@ class BulkDesk(ABC):
     def prepare(self, frame: Frame) -> None:
         """Prepare to scan `frame`.
 
-        Recorded answers cannot be applied if a question may cite an event whose producer assigned its id.
+        Answers cannot be applied if a question may cite an event whose producer assigned its id.
         """
         self._may_apply_answers = self._applies_answers and not frame.ids and not any(self.features.state.ids)
         self._look_ahead()
+
+    def foresee(self, frame: Frame, lo: int, hi: int, latency: int, most: int) -> tuple[Answers, int]:
+        """Return up to `most` questions between rows [lo, hi), and the time of the next ones. Changes no state.
+
+        The desk must be at row `lo`. Only questions that leave `latency` ns until the next row are included.
+        """
+        features, asked, found = self.features, self.analysts.state, Answers.blank(most)
+        rows, seen = features.state.rows.copy(), features.state.seen.copy()
+        state = Foresight(rows, seen, features.settings, asked.asked_at.copy(), asked.asked_price.copy())
+        count, until = foresee(frame.columns, lo, hi, (self.ask_at, self.analysts.every, latency), state, found)
+        return Answers(found.asks[: count + 1], found.shown[: count + 1]), until
+
+    def use_answers(self, answers: Answers) -> None:
+        """Replace the answers that a scan may apply."""
+        self._answers, self.asked = answers, 0
+        self._record = self._record._replace(asks=answers.asks, shown=answers.shown)
 
     def finish_questions(self, skipped_span: SkippedSpan, votes: Mapping[int, ConsensusReached]) -> None:
         """Record the results of the questions that the last scan applied: `votes` has the last vote by instrument."""
@@ -279,7 +294,7 @@ class BulkDesk(ABC):
             lo = stop + 1
 
     def _look_ahead(self) -> None:
-        due, self._ask_at = NEVER, NEVER
+        due, self.ask_at = NEVER, NEVER
         for state in self._timed_states:
             if state.due < due:  # noqa: PLR1730 # `min` would cost more than all the rest
                 due = state.due
@@ -291,7 +306,7 @@ class BulkDesk(ABC):
         if self._applies_answers:
             due = min(due, self.analysts.state.due, self.strategy.state.due)
             if self._may_apply_answers and self.analysts.state.due > self.analysts.texts_until():
-                self._ask_at = self.analysts.state.due
+                self.ask_at = self.analysts.state.due
             else:
                 loud = min(loud, self.analysts.state.due, self.strategy.state.due)
         self.loud_due = loud

@@ -8,12 +8,15 @@ from __future__ import annotations
 from math import inf
 from typing import NamedTuple
 
+import numpy as np
+
+from quorum.agents.agent import NEVER
 from quorum.agents.frame import Floats, Ints
 from quorum.agents.rules.kernels import inlined
 from quorum.agents.rules.records import Shown
 
 KEEP, REFUSED = 3, 4
-"""More results of a recorded question: the bias stays as it is, or the question must be asked again."""
+"""More results of a question that was asked ahead: the bias stays as it is, or the question must be asked again."""
 MARKED, ASKED = 1, 2
 """Bits of what a clock tick between rows does: it marks equity, it asks the scheduled questions."""
 
@@ -67,7 +70,7 @@ class Watch(NamedTuple):
 
 
 class Ask(NamedTuple):
-    """A recorded question about one instrument, and its result. The fields are the columns of `Answers.asks`."""
+    """A question about one instrument that was asked ahead, and its result. A row of `Answers.asks`."""
 
     at: int
     instrument: int
@@ -77,7 +80,7 @@ class Ask(NamedTuple):
     number: int
     interval_ns: int
     bias: int
-    """Result of the vote; KEEP if there was no consensus, REFUSED if the record cannot be used."""
+    """Result of the vote; KEEP if there was no consensus, REFUSED if more than a vote may follow."""
     strong: int
     settled_at: int
     last_at: int
@@ -85,16 +88,33 @@ class Ask(NamedTuple):
 
 
 class Answers(NamedTuple):
-    """Recorded questions by time, then instrument, followed by a sentinel that is never asked."""
+    """Questions by time, then instrument, followed by a sentinel that is never asked."""
 
     asks: Ints
     """int64[asks + 1, 10]: see Ask."""
     shown: Floats
     """float64[asks + 1, 9]: see Shown."""
 
+    @classmethod
+    def blank(cls, count: int) -> Answers:
+        """Return room for `count` questions, all of them sentinels."""
+        return cls(np.full((count + 1, len(Ask._fields)), NEVER), np.zeros((count + 1, len(Shown._fields))))
+
+
+class Foresight(NamedTuple):
+    """The state that questions depend on. `foresee` changes it, so it must be a copy."""
+
+    rows: Floats
+    """See Arrays, for the next two as well."""
+    seen: Ints
+    settings: Floats
+    asked_at: Ints
+    """See Record, for the next one as well."""
+    asked_price: Floats
+
 
 class Record(NamedTuple):
-    """Recorded answers, and the state that a question with such an answer changes."""
+    """Answers, and the state that a question with such an answer changes."""
 
     asks: Ints
     """See Answers."""
@@ -132,7 +152,7 @@ class Notes(NamedTuple):
     bits: list[int]
     """MARKED, ASKED or both."""
     asked: list[int]
-    """Index of the next recorded question after each tick."""
+    """Index of the next question in `Answers` after each tick."""
     prices: Floats
     """float64[notes, instruments]: last prices at each tick."""
     seen_at: Ints
@@ -143,16 +163,24 @@ class Notes(NamedTuple):
 
 @inlined
 def ask_of(asks: Ints, a: int) -> Ask:
-    """Read a recorded question."""
+    """Read a question."""
     r = asks[a]
     return Ask(r[0], r[1], r[2], r[3], r[4], r[5], r[6], r[7], r[8], r[9])
 
 
 @inlined
 def shown_of(shown: Floats, a: int) -> Shown:
-    """Read the numbers that a recorded question showed."""
+    """Read the numbers that a question shows."""
     r = shown[a]
     return Shown(r[0], r[1], r[2], r[3], r[4], r[5], r[6], r[7], r[8])
+
+
+@inlined
+def store_question(answers: Answers, a: int, at: int, k: int, seen: Ints, shown: Shown) -> None:
+    """Write a question about the `k`-th instrument, without its result."""
+    r, s = answers.asks[a], answers.shown[a]
+    r[0], r[1], r[2], r[3], r[4], r[5] = at, k, seen[k, 0], seen[k, 1], seen[k, 2], seen[k, 3]
+    s[0], s[1], s[2], s[3], s[4], s[5], s[6], s[7], s[8] = shown
 
 
 @inlined

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorum.agents.agent import NEVER
 from quorum.agents.bulk.layout import ASKED, MARKED, Arrays, NoteBuffer, Record, Watch, bounds_of, store_seen
-from quorum.agents.bulk.recorded import apply_answers
+from quorum.agents.bulk.questions import apply_answers
 from quorum.agents.bulk.touch import touches
 from quorum.agents.frame import BAR, Columns, Floats, Ints
 from quorum.agents.rules.crossing import decide
@@ -178,14 +178,14 @@ def scan(
 
     The span is its first row, its end row, its end time, and the next row that the book's own rule answers. The timers
     are the time and the interval of the next equity mark; the start of the next day, or NEVER if a breaker has to be
-    reset then; and the time and the interval of the next questions, or NEVER if no recorded answers are applied.
+    reset then; and the time and the interval of the next questions, or NEVER if no answers are applied.
 
     Returns the index of the first row that was not applied, or the end row; the number of clock ticks noted; and
     whether a tick that the scan cannot handle is due before that row.
 
     A row is not quiet if it is observed at the span's end time or later, if an agent has to answer it, or if the venue
-    waits for it. The scan notes a tick that only marks equity, starts a day with that mark, or asks questions with
-    recorded answers. It ends at any other tick, and when there is no room for another note.
+    waits for it. The scan notes a tick that only marks equity, starts a day with that mark, or asks questions that
+    `record` answers. It ends at any other tick, and when there is no room for another note.
     """
     (lo, hi, until, answered), (mark_at, mark_every, day_at, ask_at, ask_every) = span, timers
     observed_at, lapses = frame.observed_at, record.lapses

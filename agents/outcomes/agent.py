@@ -113,7 +113,7 @@ class Outcomes(Agent[OutcomesState]):
             excursions.drop_before(frame.observed_at.item(lo) - MAX_HORIZON_NS - self._every)
             if before - excursions.read <= MAX_DEFERRED_ROWS:
                 return
-            self._catch_up()
+            self.catch_up()
         excursions.read_to(before)
 
     def defer(self, observations: Iterable[Observation]) -> None:
@@ -123,16 +123,17 @@ class Outcomes(Agent[OutcomesState]):
         """
         self._deferred.append(observations)
         if len(self._deferred) > MAX_DEFERRED:
-            self._catch_up()
+            self.catch_up()
 
-    def _catch_up(self) -> None:
+    def catch_up(self) -> None:
+        """Apply the deferred observations to the state."""
         deferred, self._deferred = self._deferred, []
         for observation in chain.from_iterable(deferred):
             self.record(observation)
 
     def snapshot(self) -> bytes:
         """Encode the state, with predictions in the order in which they will be measured."""
-        self._catch_up()
+        self.catch_up()
         self.excursions.read_to(self.excursions.queued)
         for prediction in self.state.open:
             if prediction.regime:

@@ -8,9 +8,10 @@ are never called here: `replay.cassette.ask` asks them beforehand.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -22,6 +23,9 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.verdicts import NOTHING, FailReason, VerdictFailed, VerdictGiven, VerdictRequested
+
+Sourced = tuple[Verdict, Literal["recorded", "asked", "unanswered"]]
+"""A verdict, and the field of `Coverage` that counts it."""
 
 
 class NotRecordedError(QuorumError):
@@ -89,13 +93,19 @@ class ReplayGateway:
             count.calls, count.cost_usd = calls, self._asked.cost_usd.get(model, NOTHING)
         return dict(sorted(self._coverage.items()))
 
-    def count_applied(self, questions: int, cost_usd: Mapping[str, Decimal]) -> None:
-        """Count questions to which the scan applied recorded answers, and the recorded cost of these by model."""
-        for model in self._book.analysts.models if questions else ():
-            count = self._count(model)
-            count.requests += questions
-            count.recorded += questions
-            count.recorded_cost_usd += cost_usd.get(model, NOTHING)
+    def count(self, verdicts: Iterable[Sourced]) -> None:
+        """Add verdicts that the replay has used to the coverage."""
+        for verdict, source in verdicts:
+            count = self._count(verdict.model)
+            count.requests += 1
+            if source == "asked":
+                count.asked += 1
+            elif source == "recorded":
+                count.recorded += 1
+                count.recorded_cost_usd += verdict.cost_usd
+            else:
+                count.unanswered += 1
+                count.over_budget += type(verdict) is VerdictFailed and verdict.reason == "over_budget"
 
     def _count(self, model: str) -> Coverage:
         count = self._coverage.get(model)
@@ -109,27 +119,23 @@ class ReplayGateway:
         Without a recorded answer, raises QuorumError if the book sets `on_unrecorded: fail`, NotRecordedError if it
         sets `ask` and the model is an outside one, and BookError if the book does not define the model.
         """
-        count = self._count(request.model)
-        count.requests += 1
-        found = self._found(request)
+        sourced = self.peek(request)
+        self.count((sourced,))
+        return sourced[0]
+
+    def peek(self, request: VerdictRequested) -> Sourced:
+        """Return what `answer` would, and its source, without counting it."""
+        parameters = self._parameters.get(request.model, "")
+        found = self._recorded.find(request, parameters) or self._asked.recorded.find(request, parameters)
         if found is None:
-            return self._unrecorded(request, count)
-        if request.id in self._asked.requests:
-            count.asked += 1
-        else:
-            count.recorded += 1
-            count.recorded_cost_usd += found.cost_usd
-        return as_answer_to(found, request)
+            return self._unrecorded(request)
+        return as_answer_to(found, request), "asked" if request.id in self._asked.requests else "recorded"
 
     def key(self, request: VerdictRequested) -> Key:
         """Return the key under which a request's answer is recorded."""
         return request.model, self._parameters.get(request.model, ""), request.prompt_sha256
 
-    def _found(self, request: VerdictRequested) -> Verdict | None:
-        parameters = self._parameters.get(request.model, "")
-        return self._recorded.find(request, parameters) or self._asked.recorded.find(request, parameters)
-
-    def _unrecorded(self, request: VerdictRequested, count: Coverage) -> Verdict:
+    def _unrecorded(self, request: VerdictRequested) -> Sourced:
         policy = self._book.on_unrecorded
         if policy == "fail":
             raise QuorumError(
@@ -140,13 +146,10 @@ class ReplayGateway:
         latency_ms = self._latency_ms(request.model)
         voter = self._voters.get(request.model)
         if policy != "hold" and voter is not None:
-            count.asked += 1
             answer = voter.answer(request, (request.deadline_at - request.observed_at) / NS_PER_S)
-            return answered(request, answer, latency_ms)
+            return answered(request, answer, latency_ms), "asked"
         failure = self._failure(request, policy)
-        count.unanswered += 1
-        count.over_budget += failure.reason == "over_budget"
-        return failed(request, failure.reason, latency_ms, failure.detail)
+        return failed(request, failure.reason, latency_ms, failure.detail), "unanswered"
 
     def _failure(self, request: VerdictRequested, policy: str) -> Failure:
         """Return why a request has no answer. Raises NotRecordedError if the model has yet to be asked."""
@@ -248,30 +251,18 @@ def failed(request: VerdictRequested, reason: FailReason, latency_ms: int, detai
     )
 
 
-def readdress(recorded: Verdict, *, request: str, at: int, book: str, question: str, instrument: str) -> Verdict:
-    """Return a recorded verdict as the answer to a request made at `at`. Its content is kept; its envelope is new."""
-    answered_at = at + recorded.latency_ms * NS_PER_MS
+def as_answer_to(recorded: Verdict, request: VerdictRequested) -> Verdict:
+    """Return a recorded verdict as the answer to this request. Its content is kept; its envelope is new."""
+    at = request.observed_at + recorded.latency_ms * NS_PER_MS
     return replace(
         recorded,
-        id=verdict_id(request, recorded.model),
-        key=instrument,
-        occurred_at=answered_at,
-        observed_at=answered_at,
-        book=book,
-        seq=0,
-        cause=request,
-        question=question,
-        instrument=instrument,
-    )
-
-
-def as_answer_to(recorded: Verdict, request: VerdictRequested) -> Verdict:
-    """Return a recorded verdict as the answer to this request."""
-    return readdress(
-        recorded,
-        request=request.id,
-        at=request.observed_at,
+        id=verdict_id(request.id, recorded.model),
+        key=request.instrument,
+        occurred_at=at,
+        observed_at=at,
         book=request.book,
+        seq=0,
+        cause=request.id,
         question=request.question,
         instrument=request.instrument,
     )

@@ -104,11 +104,6 @@ class RecordedVerdicts:
         """Return every recorded answer to a request's prompt."""
         return self._by_key.get((request.model, parameters, request.prompt_sha256), ())
 
-    def only(self, model: str, prompt_sha256: str, parameters: str = "") -> Verdict | None:
-        """Return a model's answer to a prompt, or None unless exactly one is recorded."""
-        answers = self._by_key.get((model, parameters, prompt_sha256), ())
-        return answers[0] if len(answers) == 1 else None
-
     def mean_reply_tokens(self, model: str) -> int:
         """Return the mean length of a model's recorded answers in tokens, or 0 if it is unknown."""
         counts = [

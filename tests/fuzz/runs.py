@@ -16,7 +16,6 @@ from typing import Literal, NamedTuple
 from quorum.cli.book.files import load_book
 from quorum.connectors.query.database import run_database
 from quorum.replay.audit.run import audit
-from quorum.replay.cassette.apply import load_recorded_answers
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.explain.dataset import read_examples
 from quorum.replay.explain.evidence import explain
@@ -89,7 +88,7 @@ def _order(run: Path) -> None:
 
 
 def _record(run: Path) -> None:
-    load_recorded_answers(run, load_book(BOOK), RecordedVerdicts.load(run))
+    RecordedVerdicts.load(run)
 
 
 def _sql(run: Path) -> None:

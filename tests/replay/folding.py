@@ -1,4 +1,4 @@
-"""Replays a market twice with recorded verdicts: once asking every question, once applying recorded answers."""
+"""Replays a market twice: once asking every question by itself, once asking ahead in batches."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.connectors.voters.protocol import Voter
-from quorum.replay.cassette.apply import RecordedAnswers, load_recorded_answers
+from quorum.replay.cassette.ahead import ask_ahead
+from quorum.replay.cassette.apply import Batch
 from quorum.replay.cassette.gateway import Coverage, ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
@@ -66,67 +67,69 @@ def record(root: Path, book: Book, market: Market, voters: Mapping[str, Voter] |
 
 def replayed(
     book: Book,
-    run: Path,
+    run: Path | None,
     frames: Sequence[Frame],
     inputs: Sequence[Event],
-    recorded_answers: RecordedAnswers | None,
+    *,
+    in_batches: bool,
     resume: int = 0,
     full_log: MemoryLog | None = None,
+    shared: dict[int, Batch] | None = None,
 ) -> ReplayResult:
-    """Replay with a run's verdicts. If `resume` is set, a new engine continues after that many frames."""
-    gateway = ReplayGateway(book, RecordedVerdicts.load(run), offline_voters(book))
-    decisions, saved, applied = Decisions(), list[bytes](), 0
+    """Replay with a run's verdicts, or else the voters'. A new engine takes over after `resume` frames."""
+    gateway = ReplayGateway(book, RecordedVerdicts.load(run) if run else RecordedVerdicts(), offline_voters(book))
+    decisions, saved = Decisions(), list[bytes]()
     log = full_log or decisions
-    engine = Engine(Desk(book), SimulatedExchange(book), gateway, log, recorded_answers)
+    aheads = [ask_ahead(book, gateway, are_logged=bool(full_log), shared=shared) for _ in range(2 * in_batches)]
+    engine, successor = (Engine(Desk(book), SimulatedExchange(book), gateway, log, a) for a in aheads or (None, None))
     running = engine.run(frames, inputs)
     for number, _ in enumerate(frames, 1):
         next(running)
         saved.append(engine.checkpoint())
         if number == resume:
-            applied += engine.applied
-            engine = Engine(Desk(book), SimulatedExchange(book), gateway, log, recorded_answers)
+            engine = successor
             engine.restore(saved[-1])
             assert engine.checkpoint() == saved[-1]
             running = engine.run(frames[number:], inputs[engine.inputs_pulled :])
     assert next(running, None) is None
     saved.append(engine.checkpoint())
-    gateway.count_applied(applied + engine.applied, engine.applied_cost_usd)
-    return ReplayResult(decisions.lines, saved, engine.seq, gateway.coverage, applied + engine.applied)
-
-
-def recorded_answers_of(run: Path, book: Book) -> RecordedAnswers | None:
-    """Load a run's recorded answers."""
-    return load_recorded_answers(run, book, RecordedVerdicts.load(run))
+    applied = sum(ahead.applied for ahead in aheads if ahead)
+    return ReplayResult(decisions.lines, saved, engine.seq, gateway.coverage, applied)
 
 
 def compare(
     book: Book,
-    run: Path,
+    run: Path | None,
     market: Market,
-    recorded_answers: RecordedAnswers | None = None,
+    shared: dict[int, Batch] | None = None,
     batch_rows: int = WHOLE,
     resume: int = 0,
 ) -> ReplayResult:
-    """Replay without and with recorded answers, assert equal results, and return the second one."""
+    """Replay one question at a time and in batches, assert equal results, and return the second one."""
     frames = list(market.frames(batch_rows))
-    visible = replayed(book, run, frames, market.inputs, None)
-    applied = replayed(book, run, frames, market.inputs, recorded_answers or recorded_answers_of(run, book), resume)
-    assert visible.applied == 0
+    visible = replayed(book, run, frames, market.inputs, in_batches=False)
+    applied = replayed(book, run, frames, market.inputs, in_batches=True, resume=resume, shared=shared)
     assert applied.lines == visible.lines
-    assert (applied.seq, applied.coverage) == (visible.seq, visible.coverage)
-    assert applied.saved == visible.saved
+    assert (applied.seq, applied.saved) == (visible.seq, visible.saved)
+    assert shared is not None or applied.coverage == visible.coverage
     return applied
 
 
-def compare_full_logs(book: Book, run: Path, market: Market, batch_rows: int = WHOLE, resume: int = 0) -> int:
-    """Like `compare`, with full logs. Return the number of questions to which recorded answers were applied."""
+def compare_full_logs(book: Book, run: Path | None, market: Market, batch_rows: int = WHOLE, resume: int = 0) -> int:
+    """Like `compare`, with full logs. Return the number of questions that a scan applied."""
     frames, logs = list(market.frames(batch_rows)), (MemoryLog(), MemoryLog())
-    answers = load_recorded_answers(run, book, RecordedVerdicts.load(run), are_logged=True)
-    visible = replayed(book, run, frames, market.inputs, None, 0, logs[0])
-    applied = replayed(book, run, frames, market.inputs, answers, resume, logs[1])
+    visible = replayed(book, run, frames, market.inputs, in_batches=False, full_log=logs[0])
+    applied = replayed(book, run, frames, market.inputs, in_batches=True, resume=resume, full_log=logs[1])
     assert logs[1].lines == logs[0].lines
     assert applied._replace(applied=0) == visible
     return applied.applied
+
+
+def batches_of(book: Book, run: Path | None, market: Market) -> dict[int, Batch]:
+    """Return the batches that a replay asks ahead."""
+    batches: dict[int, Batch] = {}
+    replayed(book, run, list(market.frames()), market.inputs, in_batches=True, shared=batches)
+    return batches
 
 
 def edit(path: Path, head: bytes, number: int, **changes: object) -> dict[str, object]:

@@ -37,8 +37,6 @@ def test_finds_no_answer_recorded_with_other_parameters() -> None:
     assert record.find(request(), "a") is not None
     assert record.find(request(), "b") is None
     assert record.find(request()) is None
-    assert record.only("words", request().prompt_sha256, "a") is not None
-    assert record.only("words", request().prompt_sha256) is None
 
 
 def test_an_answer_without_parameters_matches_only_offline_voters() -> None:

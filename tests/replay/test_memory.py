@@ -15,8 +15,8 @@ from quorum.cli.replay.why_text import order_lines
 from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ask
-from quorum.replay.cassette.apply import load_recorded_answers
-from quorum.replay.cassette.gateway import failed
+from quorum.replay.cassette.ahead import ask_ahead
+from quorum.replay.cassette.gateway import ReplayGateway, failed
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.explain.evidence import explain
 from quorum.replay.rundir import RunDir
@@ -76,13 +76,10 @@ def test_each_question_is_paid_for_once_even_after_an_interrupt(stub: StubModel,
     audit(tmp_path / "first")
 
 
-def test_answers_are_applied_in_bulk_only_if_neither_book_shows_trades(stub: StubModel, tmp_path: Path) -> None:
-    books = {"shown": book(stub, rag=SHOWN), "plain": book(stub, rag=RagSettings())}
-    for name, rules in books.items():
-        replay(rules, tmp_path, name)
-        for other, again in books.items():
-            answers = load_recorded_answers(tmp_path / name, again, RecordedVerdicts.load(tmp_path / name))
-            assert (answers is not None) == (name == other == "plain")
+def test_questions_that_show_trades_are_not_asked_ahead(stub: StubModel) -> None:
+    shown, plain = book(stub, rag=SHOWN), book(stub, rag=RagSettings())
+    assert ask_ahead(shown, ReplayGateway(shown, RecordedVerdicts(), {})) is None
+    assert ask_ahead(plain, ReplayGateway(plain, RecordedVerdicts(), {})) is not None
 
 
 def test_a_sweep_records_the_questions_of_each_setting(stub: StubModel, tmp_path: Path) -> None:

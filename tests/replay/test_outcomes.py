@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from quorum.agents.outcomes import agent
 from quorum.agents.pipeline import Desk
 from quorum.connectors.query.database import run_database
+from quorum.replay.cassette.ahead import ask_ahead
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
@@ -21,7 +22,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from tests.replay.excursions import naive_excursion
-from tests.replay.folding import Decisions, compare, compare_full_logs, record, recorded_answers_of
+from tests.replay.folding import Decisions, compare, compare_full_logs, record
 from tests.replay.market import IDS, START, engine_of
 from tests.replay.test_questions import asking, quiet
 
@@ -87,13 +88,15 @@ def test_deferred_observations_keep_few_rows_and_lose_nothing(
 ) -> None:
     monkeypatch.setattr(agent, limit, value)
     saved = []
-    for answers in (None, recorded_answers_of(run, BOOK)):
+    for in_batches in (False, True):
         gateway, desk = ReplayGateway(BOOK, RecordedVerdicts.load(run), {}), Desk(BOOK)
-        engine = Engine(desk, SimulatedExchange(BOOK), gateway, Decisions(), answers)
+        ahead = ask_ahead(BOOK, gateway) if in_batches else None
+        engine = Engine(desk, SimulatedExchange(BOOK), gateway, Decisions(), ahead)
         for number, _ in enumerate(engine.run(MARKET.frames(7)), 1):
             assert desk.outcomes.excursions.queued - desk.outcomes.excursions.read < 70
             if number == 150:
                 saved.append(desk.snapshot())
                 assert desk.outcomes.state.open
-    assert engine.applied > 50
+    assert ahead
+    assert ahead.applied > 50
     assert saved[0] == saved[1]

@@ -1,4 +1,4 @@
-"""Applying recorded answers does not change a replay; a question with a doubtful record is asked instead."""
+"""Asking ahead in batches does not change a replay; a question that differs from the foreseen one is asked again."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import numpy as np
@@ -20,14 +21,18 @@ from msgspec.structs import replace
 
 from quorum.agents.bulk.layout import KEEP, REFUSED, Ask
 from quorum.agents.frame import BAR, QUOTE, TRADE
+from quorum.agents.pipeline import Desk
 from quorum.agents.rules.records import Shown
 from quorum.connectors.voters import offline_voters
 from quorum.connectors.voters.protocol import Answer, Opinion, Voter
-from quorum.replay.cassette.apply import RecordedAnswers
-from quorum.replay.cassette.gateway import ReplayGateway
-from quorum.replay.cassette.recorded import Verdict
-from quorum.replay.cassette.shared import SharedGateway
-from quorum.replay.log import LogMode
+from quorum.replay.cassette import ahead
+from quorum.replay.cassette.apply import Batch
+from quorum.replay.cassette.gateway import ReplayGateway, Sourced
+from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.cassette.shared import SharedAnswers
+from quorum.replay.engine import Engine
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.log import LogMode, MemoryLog, NoLog
 from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -37,25 +42,24 @@ from quorum.schemas.book.book import (
     AnalystSettings,
     Book,
     ConsensusSettings,
-    FeatureSettings,
     ModelSettings,
     StrategySettings,
 )
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.codec import encode
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 from tests.replay.archives import archive as write_archive
 from tests.replay.folding import (
+    batches_of,
     compare,
     compare_full_logs,
     edit,
     lines_of,
     of_kind,
     record,
-    recorded_answers_of,
     replayed,
     with_gaps,
 )
@@ -93,14 +97,35 @@ def run(tmp_path: Path) -> Path:
     return record(tmp_path, asking(), quiet(1))
 
 
-def answered(run: Path, book: Book | None = None) -> RecordedAnswers:
-    recorded_answers = recorded_answers_of(run, book or asking())
-    assert recorded_answers is not None
-    return recorded_answers
+@pytest.fixture
+def batch() -> Batch:
+    """Return the only batch of `asking` on `quiet(1)`."""
+    [batch] = batches_of(asking(), None, quiet(1)).values()
+    return batch
 
 
-def biases(recorded_answers: RecordedAnswers) -> list[int]:
-    return [int(bias) for bias in recorded_answers.answers.asks[:-1, Ask._fields.index("bias")]]
+def applied_with(batch: Batch) -> int:
+    """Return how many questions of a replay were applied from a batch that may have been tampered with."""
+    return compare(asking(), None, quiet(1), dict.fromkeys(batches_of(asking(), None, quiet(1)), batch)).applied
+
+
+def biases(book: Book, run: Path | None, market: Market) -> list[int]:
+    column = Ask._fields.index("bias")
+    return [bias for each in batches_of(book, run, market).values() for bias in each.answers.asks[:-1, column].tolist()]
+
+
+@pytest.fixture
+def peeked(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return the ids of all requests that a gateway has answered, with repetitions."""
+    ids: list[str] = []
+    peek = ReplayGateway.peek
+
+    def counted(self: ReplayGateway, request: VerdictRequested) -> Sourced:
+        ids.append(request.id)
+        return peek(self, request)
+
+    monkeypatch.setattr(ReplayGateway, "peek", counted)
+    return ids
 
 
 # Applied or asked, with the same result
@@ -147,14 +172,14 @@ def books(draw: st.DrawFn) -> Book:
 @pytest.mark.slow
 @settings(max_examples=40)
 @given(books(), st.integers(0, 1000), st.sampled_from([BAR, BAR, TRADE, QUOTE]), st.booleans(), st.data())
-def test_applying_recorded_answers_does_not_change_a_replay(
+def test_asking_ahead_does_not_change_a_replay(
     book: Book, seed: int, kind: int, has_texts: bool, data: st.DataObject
 ) -> None:
     """Compare decisions, journal length, coverage and checkpoints, also if a new engine resumes from one."""
     market = of_kind(with_gaps(Market(seed, instruments=len(book.instruments)), seed), kind)
     market.inputs = market.inputs if has_texts else []
-    with TemporaryDirectory() as folder:
-        run = record(Path(folder), book, market)
+    with TemporaryDirectory() as folder, patch.object(ahead, "BATCH", data.draw(st.sampled_from([1, 7, 256]))):
+        run = record(Path(folder), book, market) if data.draw(st.booleans()) else None
         again = replace(book, name=data.draw(st.sampled_from([book.name, "other"])))
         batch_rows = data.draw(st.sampled_from([65_536, 400, 37]))
         check: Callable[..., object] = compare_full_logs if data.draw(st.booleans()) else compare
@@ -162,11 +187,11 @@ def test_applying_recorded_answers_does_not_change_a_replay(
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_applies_recorded_answers_to_most_questions(mode: Mode, tmp_path: Path) -> None:
+def test_applies_most_questions(mode: Mode, tmp_path: Path) -> None:
     book, market = asking(mode, 2, agree=2), quiet(2, 1500, 2)
     result = compare(book, record(tmp_path, book, market), market)
     asked = result.coverage["trend"].requests
-    assert asked == result.coverage["trend"].recorded == len(answered(tmp_path, book)) > 500
+    assert asked == result.coverage["trend"].recorded > 500
     assert asked > result.applied > 0.6 * asked
     assert lines_of(result.lines, "TradeProposed")
 
@@ -196,99 +221,116 @@ def test_a_bias_expires_on_time_during_a_question_on_another_instrument(tmp_path
 
 
 def test_does_not_apply_a_question_if_its_last_answer_comes_after_the_next_row(tmp_path: Path) -> None:
-    """The vote is settled by then. The answer comes before the next row only if a minute has no bar."""
-    latencies = dict(zip(MODELS, (90_000, 20, 200), strict=True))
-    models = {name: ModelSettings(kind="trend", latency_ms=ms) for name, ms in latencies.items()}
-    book, market = asking(models=models), quiet(8)
-    result = compare(book, record(tmp_path, book, market), market)
-    known = [bias for bias in biases(answered(tmp_path, book)) if bias != REFUSED]
-    assert 0 < result.applied < 0.2 * len(known)
+    """The vote is settled by then. The record is slower than the book says, so all questions are asked ahead."""
+    slow = asking(models=asking().models | {"vader": ModelSettings(kind="trend", latency_ms=90_000)})
+    run = record(tmp_path, slow, market := quiet(8))
+    known = [bias for bias in biases(asking(), run, market) if bias != REFUSED]
+    assert 0 < compare(asking(), run, market).applied < 0.2 * len(known)
 
 
-def test_a_vote_without_consensus_keeps_the_bias(tmp_path: Path) -> None:
+def test_asks_nothing_ahead_that_the_next_row_would_overtake(peeked: list[str]) -> None:
+    slow, market = asking(models=asking().models | {"vader": ModelSettings(kind="trend", latency_ms=90_000)}), quiet(8)
+    result = replayed(slow, None, list(market.frames()), [], in_batches=True)
+    assert 0 < result.applied < 0.2 * result.coverage["trend"].requests
+    assert len(peeked) < 1.1 * len(set(peeked))
+
+
+def test_asks_nothing_ahead_that_a_text_will_change(peeked: list[str]) -> None:
+    market = Market(6, 1500, 1)
+    replayed(asking(), None, list(market.frames()), market.inputs, in_batches=True)
+    assert 300 < len(peeked) < 1.1 * len(set(peeked))
+
+
+@pytest.mark.parametrize("size", [1, 2, 7])
+def test_no_question_is_lost_between_batches(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    book, market = asking(instruments=2), with_gaps(quiet(2, 500, 2), 2)
+    in_one = compare_full_logs(book, None, market)
+    monkeypatch.setattr(ahead, "BATCH", size)
+    assert compare_full_logs(book, None, market) == in_one > 50
+
+
+def test_a_vote_without_consensus_keeps_the_bias() -> None:
     """One model takes a side, then two abstain because there are no texts."""
     models = {name: ModelSettings(kind=name, latency_ms=200 - 90 * (name == "trend")) for name in MODELS}  # type: ignore[arg-type]
     book, market = asking(models=models, agree=2), quiet(5)
-    result = compare(book, record(tmp_path, book, market), market)
-    unchanged = biases(answered(tmp_path, book)).count(KEEP)
-    assert unchanged >= result.applied > 0.9 * unchanged > 50
+    unchanged = biases(book, None, market).count(KEEP)
+    assert unchanged >= compare(book, None, market).applied > 0.9 * unchanged > 50
 
 
 def test_applies_recorded_answers_under_other_limits_and_another_name(run: Path) -> None:
     book = replace(asking(), name="what-if", risk=RiskSettings(order_pct=7.0), breakers=BreakerSettings())
-    assert compare(book, run, quiet(1)).applied > 0.8 * len(answered(run))
+    result = compare(book, run, quiet(1))
+    assert result.applied > 0.8 * result.coverage["trend"].recorded > 50
 
 
-def test_applies_recorded_answers_among_texts_and_commands(tmp_path: Path) -> None:
+def test_applies_questions_among_texts_and_commands(tmp_path: Path) -> None:
     book, market = asking(instruments=1), Market(6, 1500, 1)
     market.inputs = [event for event in market.inputs if event.id.startswith("c") or event.id in ("n1", "t2", "n7")]
     result = compare(book, record(tmp_path, book, market), market)
-    shown = [line for line in (tmp_path / REQUESTS).read_bytes().splitlines() if b'"part":"text"' in line]
-    assert shown
-    assert 0 < result.applied < len(answered(tmp_path, book))
+    assert b'"part":"text"' in (tmp_path / REQUESTS).read_bytes()
+    assert 0 < result.applied < result.coverage["trend"].requests
 
 
-# Doubtful records
+def test_outcomes_that_are_not_logged_do_not_keep_batches_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ahead, "MAX_UNMEASURED", 20)
+    book, desk = asking(), Desk(asking())
+    gateway = ReplayGateway(book, RecordedVerdicts(), offline_voters(book))
+    list(Engine(desk, SimulatedExchange(book), gateway, NoLog(), ahead.ask_ahead(book, gateway)).run(quiet(1).frames()))
+    measured = desk.outcomes.state.noted
+    desk.outcomes.catch_up()
+    assert measured > desk.outcomes.state.noted / 2
+    compare(book, None, quiet(1), batch_rows=200)
+
+
+# Questions that are not the foreseen ones
 
 
 @pytest.mark.parametrize("number", Shown._fields)
-def test_does_not_apply_an_answer_if_a_number_differs_in_its_last_bit(number: str, run: Path) -> None:
-    recorded_answers, column = answered(run), Shown._fields.index(number)
-    recorded_answers.answers.shown[11, column] = np.nextafter(recorded_answers.answers.shown[11, column], np.inf)
-    assert compare(asking(), run, quiet(1), recorded_answers).applied == compare(asking(), run, quiet(1)).applied - 1
+def test_does_not_apply_an_answer_if_a_number_differs_in_its_last_bit(number: str, batch: Batch) -> None:
+    before, shown, column = applied_with(batch), batch.answers.shown, Shown._fields.index(number)
+    shown[11, column] = np.nextafter(shown[11, column], np.inf)
+    assert applied_with(batch) == before - 1
 
 
-def test_does_not_apply_an_answer_if_a_zero_has_another_sign(run: Path) -> None:
-    recorded_answers = answered(run)
-    column = recorded_answers.answers.shown[:-1, Shown._fields.index("drawdown")]
-    zeros = column == 0.0
-    assert zeros.any()
-    column[zeros] = -0.0
-    assert compare(asking(), run, quiet(1), recorded_answers).applied < compare(asking(), run, quiet(1)).applied
+def test_does_not_apply_an_answer_if_a_zero_has_another_sign(batch: Batch) -> None:
+    before, column = applied_with(batch), batch.answers.shown[:-1, Shown._fields.index("drawdown")]
+    column[column == 0.0] = -0.0
+    assert applied_with(batch) < before
 
 
 @pytest.mark.parametrize("field", ["seen_at", "kind", "number", "interval_ns", "instrument", "at"])
-def test_does_not_apply_an_answer_if_the_question_cites_another_event(field: str, run: Path) -> None:
-    recorded_answers = answered(run)
-    recorded_answers.answers.asks[10:20, Ask._fields.index(field)] += 1
-    assert compare(asking(), run, quiet(1), recorded_answers).applied < compare(asking(), run, quiet(1)).applied - 5
+def test_does_not_apply_an_answer_if_the_question_cites_another_event(field: str, batch: Batch) -> None:
+    before = applied_with(batch)
+    batch.answers.asks[10:20, Ask._fields.index(field)] += 1
+    assert applied_with(batch) < before - 5
 
 
-Damage = Callable[[Path], object]
+# Incomplete records
+
 GIVEN = b'{"type":"VerdictGiven"'
-# Each damages the twelfth question, which leads to no trade.
-DAMAGES: dict[str, Damage] = {
-    "an answer is missing": lambda run: edit(run / JOURNAL, GIVEN, 33),
-    "an answer came later than it says": lambda run: edit(run / JOURNAL, GIVEN, 33, latency_ms=7),
-    "a number is not what the digest says": lambda run: _with_line(
-        run, lambda line: line.replace(b'"close":', b'"close":1')
-    ),
-    "a line is cut off": lambda run: _with_line(run, lambda line: line[:-10]),
-    "the question is on news": lambda run: edit(run / REQUESTS, b'"model":"vader"', 11, trigger="news"),
-    "another deadline": lambda run: edit(run / REQUESTS, b'"model":"vader"', 11, deadline_at=1),
-}
 
 
-def _with_line(run: Path, change: Callable[[bytes], bytes]) -> None:
-    path = run / REQUESTS
-    lines = path.read_bytes().splitlines()
-    lines[33] = change(lines[33])
-    path.write_bytes(b"\n".join(lines) + b"\n")
+@pytest.mark.parametrize(("policy", "asked"), [("fallback", 1), ("hold", 0)])
+def test_a_missing_answer_is_handled_as_the_book_says(policy: str, asked: int, run: Path) -> None:
+    edit(run / JOURNAL, GIVEN, 33)
+    result = compare(replace(asking(), on_unrecorded=policy), run, quiet(1))
+    counts = result.coverage["textblob"]
+    assert (counts.asked, counts.unanswered, counts.recorded) == (asked, 1 - asked, counts.requests - 1)
+    assert result.applied > 50
 
 
-@pytest.mark.parametrize("damage", DAMAGES.values(), ids=DAMAGES.keys())
-def test_does_not_apply_an_answer_if_its_record_is_damaged(damage: Damage, run: Path) -> None:
-    before, asked = compare(asking(), run, quiet(1)).applied, biases(answered(run))
-    assert REFUSED not in asked
-    damage(run)
-    left = [bias for bias in biases(answered(run)) if bias != REFUSED]
-    assert len(left) == len(asked) - 1
-    assert compare(asking(), run, quiet(1)).applied == before - 1
+def test_a_missing_answer_stops_a_replay_at_its_own_question(run: Path) -> None:
+    edit(run / JOURNAL, GIVEN, 33)
+    book, logs = replace(asking(), on_unrecorded="fail"), {False: MemoryLog(), True: MemoryLog()}
+    for in_batches, log in logs.items():
+        with pytest.raises(QuorumError, match="no recorded verdict"):
+            replayed(book, run, list(quiet(1).frames()), [], in_batches=in_batches, full_log=log)
+    assert logs[True].lines == logs[False].lines
+    assert len(logs[True].lines["signals"]) == 11
 
 
 @pytest.mark.parametrize("consensus", [ConsensusSettings(agree=2), ConsensusSettings(agree=1, min_confidence=0.5)])
 def test_votes_are_counted_again_by_the_rules_of_the_replayed_book(consensus: ConsensusSettings, run: Path) -> None:
-    (run / SIGNALS).unlink()
     assert compare_full_logs(replace(asking(), consensus=consensus), run, quiet(1)) > 50
 
 
@@ -313,28 +355,6 @@ def test_warns_that_recorded_verdicts_keep_their_latency(run: Path, tmp_path: Pa
     assert "latency_ms" in str(Run(replace(asking(), models=asking().models | {"trend": slower}), settings).cautions())
 
 
-def test_does_not_apply_an_answer_if_its_prompt_was_answered_twice(run: Path) -> None:
-    path = run / JOURNAL
-    held = edit(path, GIVEN, 33, seq=77)
-    with path.open("ab") as file:
-        file.write(msgspec.json.encode(held | {"cause": "again", "id": "again", "confidence": 0.5}) + b"\n")
-    assert biases(answered(run)).count(REFUSED) == 1
-
-
-@pytest.mark.parametrize(
-    "changes",
-    [
-        {"analysts": AnalystSettings(models=MODELS, every_min=15)},
-        {"analysts": AnalystSettings(models=MODELS[:2], every_min=5)},
-        {"instruments": book_of(instruments=2).instruments},
-        {"analysts": AnalystSettings(), "strategy": StrategySettings(mode="advisory")},
-    ],
-    ids=str,
-)
-def test_applies_no_answers_if_the_book_asks_differently(changes: dict[str, Any], run: Path) -> None:
-    assert recorded_answers_of(run, replace(asking(), **changes)) is None
-
-
 @pytest.mark.parametrize(
     "changes",
     [
@@ -344,14 +364,14 @@ def test_applies_no_answers_if_the_book_asks_differently(changes: dict[str, Any]
     ],
     ids=str,
 )
-def test_applies_no_answers_if_votes_depend_on_outcomes_or_a_screen(changes: dict[str, Any], tmp_path: Path) -> None:
+def test_asks_nothing_ahead_if_votes_depend_on_outcomes_or_a_screen(changes: dict[str, Any], tmp_path: Path) -> None:
     book = replace(asking(), **changes)
     market = Market(3, 400, 1)
     run = record(tmp_path, book, market)
-    assert recorded_answers_of(run, book) is None
     assert len((run / SIGNALS).read_bytes().splitlines()) > 50
-    result = replayed(book, run, list(market.frames(50)), market.inputs, None, resume=3)
-    assert result.lines == replayed(book, run, list(market.frames()), market.inputs, None).lines
+    result = replayed(book, run, list(market.frames(50)), market.inputs, in_batches=True, resume=3)
+    assert result.lines == replayed(book, run, list(market.frames()), market.inputs, in_batches=False).lines
+    assert compare(book, None, quiet(1)).applied == 0
     assert all(each.unanswered == each.asked == 0 for each in result.coverage.values())
 
 
@@ -384,40 +404,33 @@ def test_does_not_apply_a_disagreement_that_may_raise_an_alert(tmp_path: Path) -
         result = compare(book, run, market)
         applied[every] = result.applied
         assert disagreed > 10
-        refused[every] = biases(answered(run, book)).count(REFUSED)
+        refused[every] = biases(book, run, market).count(REFUSED)
         assert bool(lines_of(result.lines, "AlertRaised")) == bool(every)
     assert refused[30] == refused[None] + disagreed
     assert applied[None] >= applied[30] + 10 > 40
-
-
-def test_applies_no_answers_if_the_averages_have_other_periods(run: Path) -> None:
-    assert compare(replace(asking(), features=FeatureSettings(ema_fast=6, ema_slow=12)), run, quiet(1)).applied == 0
-
-
-def test_applies_no_answers_if_the_run_has_no_recorded_requests(run: Path) -> None:
-    (run / REQUESTS).unlink()
-    assert recorded_answers_of(run, asking()) is None
 
 
 # Runs and sweeps
 
 
 @pytest.mark.parametrize("log", ["full", "decisions", "none"])
-def test_a_run_applies_the_answers_of_a_recorded_run(
-    log: LogMode, run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_a_run_asks_ahead(
+    log: LogMode, is_recorded: bool, run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    archive = _archived(quiet(1), tmp_path / "archive")
-    applied, *result = _replay(run, archive, tmp_path / "folded", log)
-    monkeypatch.setattr("quorum.replay.run.load_recorded_answers", lambda *_, **__: None)
-    applied_without_record, *expected = _replay(run, archive, tmp_path / "put", log)
-    assert applied > 50 > applied_without_record == 0
-    assert result == expected
+    archive, verdicts, made = _archived(quiet(1), tmp_path / "archive"), run if is_recorded else None, []
 
+    def kept(*arguments: Any, **named: Any) -> ahead.AskAhead | None:
+        made.append(ahead.ask_ahead(*arguments, **named))
+        return made[0]
 
-def test_a_full_log_contains_every_question(run: Path, tmp_path: Path) -> None:
-    applied, result, _ = _replay(run, _archived(quiet(1), tmp_path / "archive"), tmp_path / "full", "full")
-    assert applied > 50
-    assert result.log_sha256 == sha256((run / "log" / "SHA256SUMS").read_bytes()).hexdigest()
+    monkeypatch.setattr("quorum.replay.run.ask_ahead", kept)
+    result = _replay(verdicts, archive, tmp_path / "batches", log)
+    monkeypatch.setattr("quorum.replay.run.ask_ahead", lambda *_, **__: None)
+    assert result == _replay(verdicts, archive, tmp_path / "single", log)
+    assert made[0]
+    assert made[0].applied > 50
+    assert log != "full" or result.log_sha256 == sha256((run / "log" / "SHA256SUMS").read_bytes()).hexdigest()
 
 
 def _archived(market: Market, root: Path) -> Path:
@@ -431,53 +444,34 @@ def _archived(market: Market, root: Path) -> Path:
     return write_archive(root, bars=rows)
 
 
-def _replay(run: Path, archive: Path, out: Path, log: LogMode) -> tuple[int, Summary | Unlogged, object]:
-    """Return the number of applied questions, the summary without timing, and the coverage."""
+def _replay(run: Path | None, archive: Path, out: Path, log: LogMode) -> Summary | Unlogged:
+    """Return the summary without timing."""
     replay = Run(asking(), Settings(archive=archive, out=out, verdicts=run, log=log, report=False))
-    result = replay.run(lambda _: None)
-    assert replay.engine is not None
-    return replay.engine.applied, replace(result, timing={}), result.run["coverage"]
+    return replace(replay.run(lambda _: None), timing={})
 
 
-def test_a_sweep_applies_the_answers_of_a_recorded_run(
-    run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    asked_ids: list[str] = []
-    answer = ReplayGateway.answer
-
-    def counted(self: ReplayGateway, request: VerdictRequested) -> Verdict:
-        asked_ids.append(request.id)
-        return answer(self, request)
-
-    monkeypatch.setattr(ReplayGateway, "answer", counted)
-    archive = _archived(quiet(1), tmp_path / "archive")
-    data = msgspec.json.decode((run / "book.json").read_bytes())
-    varied = settings_of({"risk.order_pct": [5, 10, 20]})
-    applied = list(sweep(data, varied, Sources(archive=archive, verdicts=run), 1))
-    assert len(asked_ids) < 100
-    asked = list(sweep(data, varied, Sources(archive=archive), 1))
-    assert len(asked_ids) > 300
-    assert applied == asked
-    assert len({outcome.end_equity for outcome in asked}) == len(asked)
-
-
-def test_a_sweep_applies_the_answers_of_its_first_run_to_the_others(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    asked_ids: list[str] = []
-    answer = SharedGateway.answer
-
-    def counted(self: SharedGateway, request: VerdictRequested) -> Verdict:
-        asked_ids.append(request.id)
-        return answer(self, request)
-
-    monkeypatch.setattr(SharedGateway, "answer", counted)
+def test_a_sweep_applies_the_batches_of_its_first_run_to_the_others(peeked: list[str], tmp_path: Path) -> None:
     sources, data = Sources(archive=_archived(quiet(1), tmp_path)), msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20], "consensus.agree": [1, 2], "features.ema_fast": [4, 5]})
     together = list(sweep(data, varied, sources, 1))
-    shared = len(asked_ids)
+    shared = len(peeked)
     assert together == [outcome for setting in varied for outcome in sweep(data, [setting], sources, 1)]
-    assert shared < (len(asked_ids) - shared) * 2 / 3
+    assert shared < (len(peeked) - shared) / 2
+    assert len({outcome.end_equity for outcome in together}) > 3
+
+
+def test_runs_with_another_instruction_share_no_batches() -> None:
+    """Version 2 tells a model whether HOLD closes a position."""
+    book = replace(asking(), analysts=AnalystSettings(models=MODELS, every_min=5, prompt_version="v2"))
+    shared = SharedAnswers(None, None)
+    for hold_exits in (False, True):
+        rules = replace(book, strategy=replace(book.strategy, hold_exits=hold_exits))
+        (gateway, batches), log = shared.for_run(rules), MemoryLog()
+        assert batches
+        batches.are_logged = True
+        list(Engine(Desk(rules), SimulatedExchange(rules), gateway, log, batches).run(quiet(1).frames()))
+        prompts = {b"HOLD closes" in line for line in log.lines["verdict-requests"]}
+        assert prompts == {hold_exits}
 
 
 def test_jit_compilation_does_not_change_the_result(run: Path) -> None:

@@ -46,6 +46,12 @@ def packed(headers: Sequence[tuple[str, str | bytes | None]] | None) -> bytes:
     return _pack(headers) if headers else b""
 
 
+def all_packed(headers: Iterable[object]) -> list[bytes]:
+    """Return `packed` of each record's headers, without a Python call for each. Only None and [] pack to one byte."""
+    found = list(map(_pack, headers))
+    return [b"" if len(each) == 1 else each for each in found] if 1 in map(len, found) else found
+
+
 def unpacked(data: bytes) -> Headers:
     """Decode the output of `packed`."""
     return [*_unpack(data)] if data else []

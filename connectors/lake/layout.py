@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
+from operator import attrgetter
 from struct import pack
 from typing import Any, NamedTuple
 
@@ -97,6 +99,22 @@ def _array(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
     return pa.array(values, kind)
 
 
+class Fields(NamedTuple):
+    """The fields of consecutive `KafkaRecord`s, one sequence each."""
+
+    offsets: Sequence[int]
+    timestamps_ms: Sequence[int]
+    timestamp_types: Sequence[int]
+    keys: Sequence[bytes | None]
+    headers: Sequence[bytes]
+    values: Sequence[bytes | None]
+
+    @classmethod
+    def of(cls, records: Sequence[KafkaRecord]) -> Fields:
+        """Return the fields of records."""
+        return cls._make([*map(attrgetter(name), records)] for name in KafkaRecord.__struct_fields__)
+
+
 class RawColumns:
     """Collects records as bytes, column by column.
 
@@ -105,33 +123,25 @@ class RawColumns:
 
     def __init__(self) -> None:
         self.rows = 0
-        self._numbers = [bytearray() for _ in range(6)]
+        self._numbers = [array("q") for _ in range(6)]
         """Offsets, timestamps and their types, then the sizes of keys, headers and values, with -1 for null."""
-        self._data = [bytearray() for _ in range(3)]
+        self._data: list[list[bytes]] = [[] for _ in range(3)]
 
-    def extend(self, records: Sequence[KafkaRecord]) -> int:
+    def extend(self, records: Fields) -> int:
         """Add records, and return the size of their values."""
-        columns: list[Sequence[Any]] = [
-            [record.offset for record in records],
-            [record.timestamp_ms for record in records],
-            [record.timestamp_type for record in records],
-            [record.key for record in records],
-            [record.headers for record in records],
-            [record.value for record in records],
-        ]
-        before = len(self._data[-1])
+        columns: list[Sequence[Any]] = [*records]
         for place, data in enumerate(self._data, 3):
             column = columns[place]
             try:
-                data.extend(b"".join(column))
+                data.append(b"".join(column))
                 columns[place] = [*map(len, column)]
             except TypeError:  # one is null
-                data.extend(b"".join(filter(None, column)))
+                data.append(b"".join(filter(None, column)))
                 columns[place] = [-1 if item is None else len(item) for item in column]
         for numbers, column in zip(self._numbers, columns, strict=True):
-            numbers.extend(pack(f"{len(column)}q", *column))
-        self.rows += len(records)
-        return len(self._data[-1]) - before
+            numbers.frombytes(pack(f"{len(column)}q", *column))
+        self.rows += len(records.offsets)
+        return len(self._data[-1][-1])
 
     def table(self, partition: int) -> pa.Table:
         """Return the `raw_table` of the records. It shares their memory, so no more can be added."""
@@ -141,16 +151,18 @@ class RawColumns:
         return pa.table([*numbers, *map(_binary, sizes, self._data)], schema=RECORD_COLUMNS)
 
 
-def _binary(sizes: npt.NDArray[np.int64], data: bytearray) -> pa.Array:
+def _binary(sizes: npt.NDArray[np.int64], parts: list[bytes]) -> pa.Array:
     starts = pa.array(np.append(0, sizes.clip(0).cumsum()), pa.int32()).buffers()[1]
     is_valid = pa.py_buffer(np.packbits(sizes >= 0, bitorder="little"))
-    return pa.Array.from_buffers(pa.binary(), len(sizes), [is_valid, starts, pa.py_buffer(data)])
+    data = pa.allocate_buffer(sum(map(len, parts)))  # Arrow reuses memory that Python would return to the system
+    pa.FixedSizeBufferWriter(data).writelines(parts)
+    return pa.Array.from_buffers(pa.binary(), len(sizes), [is_valid, starts, data])
 
 
 def raw_table(partition: int, records: Sequence[KafkaRecord]) -> pa.Table:
     """Return a table of uninterpreted records."""
     columns = RawColumns()
-    columns.extend(records)
+    columns.extend(Fields.of(records))
     return columns.table(partition)
 
 

@@ -11,14 +11,16 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from itertools import groupby
+from itertools import accumulate, chain, compress, groupby
 from logging import getLogger
+from operator import countOf, lt
 from typing import cast
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kept import all_packed
+from quorum.connectors.lake.layout import Fields
 from quorum.connectors.lake.manifests import Manifest
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError, StoreError
@@ -26,7 +28,6 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake.restore import record_of
 from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, locate
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import ArchiverMeter
@@ -38,9 +39,9 @@ MAX_HELD_BYTES = 512 << 20
 segments are cut early."""
 THREADS = 4
 """Number of concurrent segments: while one waits for the store, another is encoded."""
-MAX_MESSAGES = 250
-"""Messages consumed at once. The garbage collector runs after 700 new tracked objects. Messages are tracked and
-records are not, so small batches keep it from running."""
+MAX_MESSAGES = 300
+"""Messages consumed at once. The garbage collector runs after 700 new tracked objects. Messages are tracked,
+so small batches keep it from running."""
 POLL_S = 0.1
 REPORT_S = 1.0
 COMMIT_S = 10.0
@@ -137,16 +138,13 @@ class Archiver:
 
     def _add(self, place: Place, messages: Sequence[Message], now: float) -> None:
         """Buffer a partition's new records in offset order."""
-        records = [record_of(message) for message in messages if message.error() is None]
+        notices = [*filter(Message.error, messages)]
         archiver = self._archivers.get(place)
         if archiver is not None and archiver.position is not None:
-            new = _in_order(records, max(archiver.position.first, archiver.reached))
-            self._held_bytes += archiver.add(new, now)
-        if len(records) < len(messages):
-            for message in messages:
-                error = message.error()
-                if error is not None:
-                    self._on_error(place, error, cast("int", message.offset()))
+            records = [each for each in messages if each.error() is None] if notices else messages
+            self._held_bytes += archiver.add(fields_of(records, max(archiver.position.first, archiver.reached)), now)
+        for notice in notices:
+            self._on_error(place, cast("Code", notice.error()), cast("int", notice.offset()))
 
     def _on_error(self, place: Place, error: Code, offset: int) -> None:
         """Handle an error or an end-of-partition notice."""
@@ -258,16 +256,20 @@ def _by_place(messages: Sequence[Message]) -> Iterator[tuple[Place, Sequence[Mes
     """Yield the runs of messages that come from one partition."""
     lo = 0
     for place, run in groupby(zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)):
-        hi = lo + len(list(run))
+        hi = lo + countOf(run, place)
         yield cast("Place", place), messages[lo:hi]
         lo = hi
 
 
-def _in_order(records: Sequence[KafkaRecord], expected: int) -> list[KafkaRecord]:
-    """Drop records that were in transit before the partition's position was reset: offsets rise from `expected`."""
-    in_order = []
-    for record in records:
-        if record.offset >= expected:
-            in_order.append(record)
-            expected = record.offset + 1
-    return in_order
+def fields_of(messages: Sequence[Message], expected: int) -> Fields:
+    """Return the fields of the messages whose offsets rise from `expected`. No Python code runs for each.
+
+    The others were in transit before the partition's position was reset.
+    """
+    offsets = cast("list[int]", [*map(Message.offset, messages)])
+    if not all(map(lt, [expected - 1, *offsets], offsets)):
+        rises = [*map(lt, accumulate([expected - 1, *offsets], max), offsets)]
+        messages, offsets = [*compress(messages, rises)], [*compress(offsets, rises)]
+    stamps = [*chain.from_iterable(map(Message.timestamp, messages))]
+    keys, values = [*map(Message.key, messages)], [*map(Message.value, messages)]
+    return Fields(offsets, stamps[1::2], stamps[::2], keys, all_packed(map(Message.headers, messages)), values)

@@ -5,7 +5,7 @@ Archiving continues at the end of the lake's own chain. A segment planned by a p
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from concurrent.futures import Future
 from typing import NamedTuple
 
@@ -14,9 +14,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.lake.layout import RawColumns
+from quorum.connectors.lake.layout import Fields, RawColumns
 from quorum.connectors.lake.manifests import Chain, Manifest
-from quorum.connectors.lake.records import KafkaRecord
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError
 
@@ -79,18 +78,19 @@ class PartitionArchiver:
         first = self.position.first if self.position else 0
         return first if self.rows else max(first, self.end)
 
-    def add(self, records: Sequence[KafkaRecord], now: float) -> int:
+    def add(self, records: Fields, now: float) -> int:
         """Buffer the next records, and return their size in memory."""
-        if not records:
+        offsets = records.offsets
+        if not offsets:
             return 0
         if not self.rows:
             self.since = now
             if self.oldest_ms is None:
-                self.oldest_ms = records[0].timestamp_ms
-        size = RECORD_BYTES * len(records) + self._loose.extend(records)
+                self.oldest_ms = records.timestamps_ms[0]
+        size = RECORD_BYTES * len(offsets) + self._loose.extend(records)
         if self._loose.rows >= LOOSE_ROWS:
             self._move_loose()
-        self.rows, self.reached = self.rows + len(records), records[-1].offset + 1
+        self.rows, self.reached = self.rows + len(offsets), offsets[-1] + 1
         self.held_bytes += size
         return size
 

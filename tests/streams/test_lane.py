@@ -7,14 +7,17 @@ from pathlib import Path
 
 import pyarrow as pa
 import pytest
+from confluent_kafka import Message
 
 from quorum.connectors.lake.kept import KafkaRecord
-from quorum.connectors.lake.layout import raw_records, raw_table
+from quorum.connectors.lake.layout import Fields, raw_records, raw_table
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.records import records_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
+from quorum.streams.lake.archiver import fields_of
+from quorum.streams.lake.restore import record_of
 from quorum.streams.lake.segments import (
     LOOSE_ROWS,
     SEGMENT_BYTES,
@@ -39,7 +42,7 @@ def table(offsets: Sequence[int]) -> pa.Table:
 def archiver(held: Sequence[KafkaRecord], now: float = 0.0) -> PartitionArchiver:
     created = PartitionArchiver(*PLACE)
     created.position = Position(Chain(FolderStore(Path("unused")), *PLACE), held[0].offset if held else 0)
-    created.add(held, now)
+    created.add(Fields.of(held), now)
     return created
 
 
@@ -64,7 +67,7 @@ def test_a_segment_respects_its_row_and_byte_limits() -> None:
 def test_keeps_the_order_of_records_that_arrive_in_many_batches() -> None:
     held = archiver([])
     for first in range(0, 3 * LOOSE_ROWS, 300):
-        held.add(records(range(first, first + 300)), 0.0)
+        held.add(Fields.of(records(range(first, first + 300))), 0.0)
     assert held.segment() == (held.reached, table(range(held.rows)))
 
 
@@ -84,7 +87,7 @@ def test_a_planned_segment_waits_for_its_end_and_stops_there() -> None:
     held = archiver(records(range(10)))
     held.planned = 20
     assert not held.is_due(1e9, 60.0), "records of the plan are still to come"
-    held.add(records(range(10, 30)), 0.0)
+    held.add(Fields.of(records(range(10, 30))), 0.0)
     assert held.is_due(0.0, 60.0)
     end, found = held.segment()
     assert (end, raw_records(found)[-1].offset) == (20, 19)
@@ -148,3 +151,23 @@ def test_resumes_at_the_end_of_the_archive_or_reports_why_not(tmp_path: Path) ->
         locate(store, *PLACE, {PLACE: (25, 40)})
     with pytest.raises(StoreError, match="recreated or truncated"):
         locate(store, *PLACE, {PLACE: (0, 19)})
+
+
+def message(offset: int, headers: list[tuple[str, bytes | None]] | None = None) -> Message:
+    key, value = (None, None) if offset % 2 else (b"k%d" % offset, b"")
+    return Message(offset=offset, key=key, value=value, headers=headers, timestamp=(1 + offset % 2, 1_000 + offset))
+
+
+def test_the_fields_of_messages_are_those_of_their_records() -> None:
+    messages = [message(3), message(4, []), message(6, [("a", None), ("a", b"")]), message(7, [("", b"\xc0")])]
+    for lo in range(len(messages) + 1):
+        assert fields_of(messages[lo:], 0) == Fields.of([record_of(each) for each in messages[lo:]])
+
+
+@pytest.mark.parametrize(
+    ("offsets", "expected", "kept"),
+    [([4, 5, 7], 4, [4, 5, 7]), ([2, 3, 4], 3, [3, 4]), ([5, 6, 3, 4, 6, 7], 0, [5, 6, 7]), ([1, 1], 2, [])],
+)
+def test_messages_from_before_a_reset_are_dropped(offsets: list[int], expected: int, kept: list[int]) -> None:
+    found = fields_of([message(offset) for offset in offsets], expected)
+    assert found == Fields.of([record_of(message(offset)) for offset in kept])

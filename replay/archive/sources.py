@@ -96,6 +96,8 @@ class Archive:
         self._row_filter = RowFilter(frozenset(self.instruments), start_ns, end_ns)
         self._reader = RowReader(self.instruments, self._row_filter, self._record_digest)
         self._digests: dict[str, str] = {}
+        self._first_files: Iterator[SourceFile] = iter(())
+        """Kept, so that they are still fetched while the replay gets ready. It begins with the same files."""
 
     def frames(self, batch_rows: int = READ_ROWS, skip_rows: int = 0) -> Iterator[Frame]:
         """Yield the market rows in the total order, in frames of at most `batch_rows`, after skipping `skip_rows` rows.
@@ -166,7 +168,8 @@ class Archive:
     def require_instruments(self) -> None:
         """Raise ArchiveError unless the archive has a row of at least one of the book's instruments."""
         found: set[str] = set()
-        for file in prefetch(self._market_files(), self._row_filter):  # the replay begins with the same files
+        self._first_files = prefetch(self._market_files(), self._row_filter)
+        for file in self._first_files:
             found |= keys(file)
             if not found.isdisjoint(self.instruments):
                 return

@@ -29,7 +29,9 @@ _VALUES = {
     "trades": ("price", "size", "side"),
     "quotes": ("bid", "ask", "bid_size", "ask_size"),
 }
-Columns = dict[str, npt.NDArray[Any]]
+Numbers = npt.NDArray[Any]
+Columns = dict[str, Numbers]
+_NOTHING = np.empty(0)
 
 
 @dataclass(frozen=True)
@@ -95,11 +97,10 @@ class RowReader:
                     yield piece
 
     def _parts(self, file: SourceFile) -> Iterator[Part]:
-        """Read a file, unless its statistics rule it out. A small file is opened, and its footer read, only once."""
+        """Read a file, unless its statistics rule it out. Its footer is read only once, and a small file opened once."""
         size = file.size
         data = file.content() if size <= SMALL_BYTES else None
-        has_footer = data is not None and size > FOOTER_BYTES and file.form == "parquet"
-        known = metadata(file, data) if has_footer else None
+        known = metadata(file, data) if size > FOOTER_BYTES and file.form == "parquet" else None
         if can_skip(file, self.row_filter, known):
             return
         if data is None and size <= WHOLE_BYTES:
@@ -152,12 +153,12 @@ def _checked(pieces: Sequence[_Piece], last_at: int) -> Rows:
     return _rows(kind, [piece.instrument for piece in pieces], starts, columns)
 
 
-def _to_numpy(column: pa.ChunkedArray) -> npt.NDArray[Any]:
+def _to_numpy(column: pa.ChunkedArray) -> Numbers:
     """Return a numeric column without nulls as a writable array, without a copy if possible.
 
     All frames then have arrays of the same type, so that the kernels that take them are compiled only once.
     """
-    found: npt.NDArray[Any] = column.to_numpy()
+    found: Numbers = column.to_numpy()
     if found.flags.writeable:
         return found
     buffer = column.chunk(0).buffers()[1]
@@ -171,7 +172,7 @@ def _rows(kind: str, instruments: Sequence[Ints | int], starts: Ints, columns: C
     n, code = int(starts[-1]), _KINDS[kind]
     # Arrow's allocator reuses memory pages. New pages would be zeroed first, which takes longer than filling them.
     values = np.frombuffer(pa.allocate_buffer(n * WIDTH * 8)).reshape(n, WIDTH)
-    arrays = [_floats(columns[name]) for name in _VALUES[kind]]
+    arrays = [columns[name] for name in _VALUES[kind]]
     a, b, c, d, e, f = arrays + [_NOTHING] * (WIDTH - len(arrays))
     _interleave(values, a, b, c, d, e, f)
     return Rows(
@@ -223,7 +224,7 @@ def _run(kind: int, instruments: Sequence[Ints | int], number: Ints, values: Flo
 
 
 @kernel
-def _interleave(values: Floats, a: Floats, b: Floats, c: Floats, d: Floats, e: Floats, f: Floats) -> None:
+def _interleave(values: Floats, a: Floats, b: Floats, c: Numbers, d: Floats, e: Floats, f: Numbers) -> None:
     """Write columns side by side, with 0 for missing ones. This is five times as fast as writing column by column."""
     for i in range(len(values)):
         values[i, 0] = a[i]
@@ -234,17 +235,7 @@ def _interleave(values: Floats, a: Floats, b: Floats, c: Floats, d: Floats, e: F
         values[i, 5] = f[i] if i < len(f) else 0.0
 
 
-def _floats(column: npt.NDArray[Any]) -> Floats:
-    """Return a column as read-only floats, as Arrow returns them, so that the kernel is compiled only once."""
-    floats = column.view() if column.dtype == np.float64 else pa.array(column).cast(pa.float64(), safe=False).to_numpy()
-    floats.flags.writeable = False
-    return floats
-
-
-_NOTHING = _floats(np.empty(0))
-
-
-def _bad_row(pieces: Sequence[_Piece], row: int, field: str, column: npt.NDArray[Any], reason: str) -> ArchiveError:
+def _bad_row(pieces: Sequence[_Piece], row: int, field: str, column: Numbers, reason: str) -> ArchiveError:
     value = column[row]
     for piece in pieces:
         if row < len(piece):

@@ -116,6 +116,8 @@ def sample(frame: Columns, rows: int, every: int, bar_ns: int, state: State, sam
             elif number[i] // bar_ns > bar:
                 bar, shown = number[i] // bar_ns, i
             i += 1
+            while i < rows and kind[i] != BAR and instrument[i] == k and observed_at[i] < end:  # reads no values
+                shown, i = i, i + 1
         ends[k], times[k], bars[k] = end, observed_at[i - 1], bar
         prices[k] = price if shown < 0 else price_in(kind[shown], values, shown)
     return found

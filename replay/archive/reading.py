@@ -97,7 +97,7 @@ class RowReader:
                     yield piece
 
     def _parts(self, file: SourceFile) -> Iterator[Part]:
-        """Read a file, unless its statistics rule it out. Its footer is read only once, and a small file opened once."""
+        """Read a file, unless its statistics rule it out. Its footer is read only once."""
         size = file.size
         data = file.content() if size <= SMALL_BYTES else None
         known = metadata(file, data) if size > FOOTER_BYTES and file.form == "parquet" else None

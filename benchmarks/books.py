@@ -176,9 +176,9 @@ def _print(results: Sequence[Result], ticks_per_s: float) -> None:
 
 def _plot(results: Sequence[Result]) -> str:
     line = Line(
-        "Processor time per journal entry, by number of books",
+        "Processor µs per journal entry, by number of books",
         [(result.books, result.us_per_entry) for result in results],
-        [(str(result.books), f"{result.us_per_entry:,.0f} µs") for result in results],
+        [(str(result.books), f"{result.us_per_entry:,.0f}") for result in results],
     )
     return drawn([line])
 

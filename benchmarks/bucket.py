@@ -15,6 +15,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import contextmanager
 from multiprocessing import get_context
 from pathlib import Path
+from shutil import rmtree
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 from unittest.mock import patch
@@ -43,8 +44,8 @@ MONTH_NS = START_NS + 31 * NS_PER_DAY
 WARM_BARS = 5_000
 LAPS = 5
 """Number of repetitions; the one with the least processor time counts."""
-DOWNLOADS = 3
-"""Number of bare downloads; the fastest counts. One in three takes half as long again, which would flatter a replay."""
+COLD_LAPS = 3
+"""Number of bare downloads, and of replays with an empty cache. The fastest counts: one in three takes much longer."""
 BUCKET = "bench"
 DAYS, HOUR_ROWS = 5, 20_000
 COLD, BARE = "bucket, cache empty", "all objects downloaded, no replay"
@@ -136,16 +137,23 @@ def _rows(name: str, root: Path, end_ns: int | None, scratch: Path, proxy: Fault
     warm = scratch / "warm.parquet"
     where = _uploaded(root, name)
     yield Row(name, "folder", *_alone(warm, root, end_ns, LAPS))
-    os.environ["QUORUM_CACHE_DIR"] = str(scratch / f"cache {name}")
-    for way, laps in ((COLD, 1), ("bucket, cache full", LAPS)):
+    cache = scratch / f"cache {name}"
+    os.environ["QUORUM_CACHE_DIR"] = str(cache)
+
+    def row(way: str, laps: int) -> Row:
+        if way == COLD:
+            rmtree(cache, ignore_errors=True)
         proxy.requests.clear()
         times = _alone(warm, where, end_ns, laps)
         gets = sum(each.method == "GET" and "list-type" not in each.path for each in proxy.requests)
-        cache = sum(path.stat().st_blocks * 512 for path in (scratch / f"cache {name}").rglob("objects/*/*"))
-        yield Row(name, way, *times, gets, cache / 1e6 if gets else 0.0)
+        cached = sum(path.stat().st_blocks * 512 for path in cache.rglob("objects/*/*"))
+        return Row(name, way, *times, gets, cached / 1e6 if gets else 0.0)
+
+    yield min((row(COLD, 1) for _ in range(COLD_LAPS)), key=lambda each: each.lap.wall_s)
+    yield row("bucket, cache full", LAPS)
     size = sum(path.stat().st_size for path in root.rglob("*.parquet"))
     yield Row(
-        name, BARE, *min(_downloaded(where) for _ in range(DOWNLOADS)), len(list(root.rglob("*.parquet"))), size / 1e6
+        name, BARE, *min(_downloaded(where) for _ in range(COLD_LAPS)), len(list(root.rglob("*.parquet"))), size / 1e6
     )
 
 

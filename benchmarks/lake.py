@@ -49,6 +49,7 @@ from quorum.streams.lake.restore import record_of, restore
 from tests.integration.lakes import PLACES, start_archiver
 
 TICKS = Path(__file__).parents[2] / "shared" / "data" / "ticks"
+EVENTS = 10_000_000
 COPY_NS = 12 * NS_PER_MIN
 """Time between two copies of the recording."""
 COPY_NUMBERS = 1_000_000_000
@@ -175,7 +176,7 @@ def archive(kafka: Kafka, lake: str, log: Path, rows: int, archivers: int = 1) -
         while sum(end_of(store, n) for n in range(PARTITIONS)) < rows:
             if any(worker.poll() is not None for worker in workers):
                 raise SystemExit(f"an archiver stopped early:\n{log.read_text()[-3000:]}")
-            time.sleep(1.0)
+            time.sleep(0.25)
         wall_s = time.monotonic() - began
     finally:
         for worker in workers:
@@ -313,7 +314,7 @@ def measured(kafka: Kafka, folder: Path, count: int, *, quick: bool) -> bool:
     return all(checks.values())
 
 
-def events_per_s(count: int = 2_000_000) -> tuple[float, float]:
+def events_per_s(count: int = EVENTS) -> tuple[float, float]:
     """Return the ticks that one archiver writes to a folder per second, and per second of its processor time.
 
     The first includes the archiver's start and the wait for its last segments. Exits if the lake is damaged.
@@ -343,7 +344,7 @@ def _broker(parent: Path | None) -> Iterator[tuple[Kafka, Path]]:
 def main() -> None:
     """Run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--events", type=int, default=10_000_000)
+    parser.add_argument("--events", type=int, default=EVENTS)
     parser.add_argument("--quick", action="store_true", help="stop after the first archiver")
     parser.add_argument("--folder", type=Path, help="folder for temporary files, about 500 bytes per event")
     arguments = parser.parse_args()

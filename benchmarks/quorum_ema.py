@@ -13,6 +13,7 @@ from decimal import Decimal
 from importlib.metadata import version
 from itertools import islice
 from multiprocessing import get_context
+from operator import add
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -191,8 +192,10 @@ def _measure(workload: Workload, book: Book, out: Path) -> None:
     again = {"loaded": loaded}
     decisions: dict[str, Replay] = {}
     if book.models:
-        recorded = RecordedVerdicts.load(out / "whole")
-        again["recorded"] = replayed(book, frames, out / "recorded", recorded)
+        watch.lap()
+        recorded, reading = RecordedVerdicts.load(out / "whole"), watch.lap()
+        run = again["recorded"] = replayed(book, frames, out / "recorded", recorded)
+        again["reading"] = run._replace(time=Lap(*map(add, run.time, reading)))
         again["single"] = replayed(book, frames, out / "single", nothing, in_batches=False)
         decisions["applied"] = replayed(book, frames, out / "applied", recorded, log_type=DecisionLog)
         again["log"] = _logged_again(first, out / "whole" / "log", out / "log-alone")

@@ -83,6 +83,8 @@ class Report(msgspec.Struct, frozen=True):
     run_applied_cpu_s: float | None = None
     run_log_s: float | None = None
     run_log_cpu_s: float | None = None
+    run_single_cpu_s: float | None = None
+    run_reading_cpu_s: float | None = None
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -207,7 +209,7 @@ QUORUM = Engine("Quorum", (sys.executable, "-m", "benchmarks.quorum_ema"))
 PLAIN_LOOP = Engine("plain loop", (sys.executable, "benchmarks/peers/plain_loop_ema.py"))
 LOADED, GUARDED, ASKED = "Quorum, from Parquet", "Quorum, guarded", "Quorum, guarded, models asked"
 RECORDED, APPLIED = "Quorum, guarded, verdicts recorded", "Quorum, guarded, recorded, decisions logged"
-LOG_ALONE = "its full log alone, without any agent"
+LOG_ALONE, MODELS = "its full log alone, without any agent", ("vader", "textblob", "trend")
 PEERS = {
     RATIO_TO: "nautilus_ema.py",
     "NautilusTrader (Rust)": "nautilus_rust_ema.py",
@@ -341,9 +343,7 @@ def _plans(arguments: argparse.Namespace, peers: Sequence[Engine]) -> list[Plan]
 
 def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="Compare the speed of Quorum's replay with other engines.")
-    parser.add_argument(
-        "--bars", type=int, default=RECORDED_BARS, metavar="N", help="length of the market for all engines"
-    )
+    parser.add_argument("--bars", type=int, default=RECORDED_BARS, metavar="N", help="length of the common market")
     parser.add_argument(
         "--long-bars", type=int, default=10_000_000, metavar="N", help="length of a market only for Quorum; 0: none"
     )
@@ -351,7 +351,7 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         "--peers-at-10m", action="store_true", help="run the peers on the longer market, too (minutes each, 9 GB)"
     )
     parser.add_argument("--repeat", type=int, default=1, metavar="N", help="runs per engine; the table has the medians")
-    parser.add_argument("--models", nargs="*", default=["vader", "textblob", "trend"], help="offline models to ask")
+    parser.add_argument("--models", nargs="*", default=MODELS, help="offline models to ask")
     parser.add_argument("--peers", type=Path, default=PEERS_VENV, metavar="VENV", help="environment of the peers")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write rows and runs to this JSON file")
     parser.add_argument("--record", action="store_true", help=f"save the ratios in {RECORD.name} as the baseline")

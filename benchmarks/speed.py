@@ -1,6 +1,6 @@
 """Measure every case that has a speed target, one after the other, and print the results next to the targets.
 
-It takes about 15 minutes on an idle machine. The cases on Kafka need a JDK and Maven, and the ratios to NautilusTrader
+It takes about 18 minutes on an idle machine. The cases on Kafka need a JDK and Maven, and the ratios to NautilusTrader
 need the environment that `make bench` builds. A case that cannot run is reported, and the exit status is then 1. A
 missed target is a result, not a failure. Run it from the repository's root: `python -m benchmarks.speed`.
 """
@@ -29,7 +29,7 @@ USUAL, BUSY = replay.SETTINGS[0], Setting("20,000 orders", 40, 100)
 PER_CPU_S = "bars per CPU second"
 RUNS = 3
 """Runs of Quorum in each comparison with the peers. Its runs are short, so a single one varies too much."""
-ASKING = Engine(replay.ASKED, (*replay.QUORUM.command, "--guarded", "--models", "vader", "textblob", "trend"))
+ASKING = Engine(replay.ASKED, (*replay.QUORUM.command, "--guarded", "--models", *replay.MODELS))
 
 
 class Result(NamedTuple):
@@ -68,7 +68,9 @@ def _reports(setting: Setting, engines: Sequence[Engine]) -> list[Report]:
 def _models() -> Iterator[Result]:
     (report,) = _reports(USUAL, [ASKING])
     yield Result("three models asked every 15 minutes, full log", report.bars_per_cpu_s, PER_CPU_S, at_least=1e6)
+    yield Result("  one question at a time", BARS / (report.run_single_cpu_s or nan), PER_CPU_S)
     yield Result("the same from recorded answers", BARS / (report.run_recorded_cpu_s or nan), PER_CPU_S, at_least=1e6)
+    yield Result("  including reading them", BARS / (report.run_reading_cpu_s or nan), PER_CPU_S)
     yield Result("  writing that log alone", BARS / (report.run_log_cpu_s or nan), PER_CPU_S)
     yield Result("  recorded, with a log of decisions", BARS / (report.run_applied_cpu_s or nan), PER_CPU_S)
 

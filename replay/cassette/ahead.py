@@ -65,7 +65,7 @@ class AskAhead:
         self._book, self._gateway, self._shared = book, gateway, shared
         self._consensus, features = Consensus(book, lambda _: book.asked), Features(book)
         self._analysts = Analysts(book, features, Rollout(book, features, lambda each: each.action), lambda *_: ())
-        self._latency = NS_PER_MS * max(book.models[name].latency_ms for name in book.asked if name in book.models)
+        self._latency = NS_PER_MS * max(book.models[name].latency_ms for name in book.asked)
         self._batch = Batch(Answers.blank(0), 0, [], [])
         self._measured = 0
 

@@ -8,7 +8,7 @@ from typing import Any
 from quorum.replay.measures.untraded import BREAKER_SETTINGS
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderFilled
 
 LEVELS = {"strategy.stop_atr": "stop", "strategy.target_atr": "target"}
@@ -27,14 +27,14 @@ class SettingsWatch:
 
     def __init__(self) -> None:
         """Start with no setting used."""
-        self._maker_fills = self._votes = 0
-        self._set_by_votes = dict.fromkeys(LEVELS, 0)
-        """Number of BUY and SELL votes that set the level themselves, by setting."""
+        self._maker_fills = self._entries = 0
+        self._set_otherwise = dict.fromkeys(LEVELS, 0)
+        """Number of proposed entries whose level was set by the vote or the rule, by setting."""
         self._met: set[str] = set()
         """Limits that cut or refused an order, and breakers that tripped."""
         self._handlers: dict[type[Event], Callable[[Any], None]] = {
             OrderFilled: self._on_order_filled,
-            ConsensusReached: self._on_consensus_reached,
+            TradeProposed: self._on_trade_proposed,
             BreakerTripped: lambda event: self._met.add(event.rule),
             TradeApproved: lambda event: self._met.update(clamp.limit for clamp in event.clamps),
             TradeRejected: lambda event: self._met.add(event.limit),
@@ -49,22 +49,22 @@ class SettingsWatch:
     def _on_order_filled(self, event: OrderFilled) -> None:
         self._maker_fills += event.liquidity == "maker"
 
-    def _on_consensus_reached(self, event: ConsensusReached) -> None:
-        if event.action != "HOLD":
-            self._votes += 1
+    def _on_trade_proposed(self, event: TradeProposed) -> None:
+        if event.target != "flat":
+            self._entries += 1
             for place, level in LEVELS.items():
-                self._set_by_votes[place] += getattr(event, f"{level}_price") is not None
+                self._set_otherwise[place] += getattr(event, f"{level}_price") is not None
 
     def unused(self, book: Book) -> dict[str, str]:
         """Return the settings that this run of the book did not use, each with the reason."""
         found: dict[str, str] = {}
         if not self._maker_fills:
             found["venue.maker_bps"] = "no order rested at the venue, so every fill paid the taker fee"
-        if self._votes and book.strategy.mode != "advisory":
+        if self._entries:
             found |= {
-                place: f"every vote set its own {LEVELS[place]}"
-                for place, count in self._set_by_votes.items()
-                if count == self._votes
+                place: f"every entry had its {LEVELS[place]} from the vote or the rule"
+                for place, count in self._set_otherwise.items()
+                if count == self._entries
             }
         if book.strategy.mode != "override":
             found["strategy.override_confidence"] = f"strategy.mode is {book.strategy.mode}"

@@ -17,7 +17,7 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings as RunSettings
 from quorum.replay.sweep import Outcome, Sources, book_with, settings_of, sweep
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.decisions import TradeProposed
 from tests.replay.fake_run import book_of
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -79,14 +79,16 @@ def test_reports_settings_without_effect_and_the_reason(data: dict[str, Any]) ->
     ]
 
 
-def test_the_books_stop_is_unused_if_every_vote_sets_its_own() -> None:
+def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
     watch, book = SettingsWatch(), book_of("A")
-    vote: dict[str, Any] = {"id": "c", "key": "A", "occurred_at": 1, "observed_at": 1, "instrument": "A"}
-    vote |= {"question": "q", "action": "BUY", "confidence": 1.0, "agree": 1, "of": 1, "votes": ()}
-    watch.apply(ConsensusReached(**vote, stop_price=9.0))
-    watch.apply(ConsensusReached(**vote | {"action": "HOLD"}))
-    assert watch.unused(book)["strategy.stop_atr"] == "every vote set its own stop"
+    entry: dict[str, Any] = {"id": "p", "key": "A", "occurred_at": 1, "observed_at": 1, "instrument": "A"}
+    entry |= {"mode": "consensus", "target": "long", "conviction": 1.0, "price": 10.0, "reason": "a vote"}
+    watch.apply(TradeProposed(**entry, stop_price=9.0, target_distance=2.0))
+    watch.apply(TradeProposed(**entry | {"target": "flat"}))
+    assert watch.unused(book)["strategy.stop_atr"] == "every entry had its stop from the vote or the rule"
     assert "strategy.target_atr" not in watch.unused(book)
+    watch.apply(TradeProposed(**entry, stop_distance=0.5))  # the book's stop was nearer than the vote's
+    assert "strategy.stop_atr" not in watch.unused(book)
 
 
 def test_the_number_of_processes_does_not_change_outcomes(data: dict[str, Any], outcomes: list[Outcome]) -> None:

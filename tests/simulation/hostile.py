@@ -17,8 +17,10 @@ from msgspec.structs import replace
 
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.agents.pipeline import Desk
+from quorum.replay.cassette.ahead import AskAhead
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.ports import Gateway
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.execution import ExecutionSettings, Fees, Style
@@ -485,16 +487,18 @@ def with_exits(scenario: Scenario) -> Scenario:
 
 def run(scenario: Scenario) -> Run:
     """Replay a scenario to its end."""
-    observer = Observer(scenario.seed)
-    book = scenario.book
-    engine = observer.engine = Engine(
-        Desk(book, REPLAY), SimulatedExchange(book), RandomModels(scenario.seed), observer
-    )
+    return Run(scenario, list(merged(logged(scenario, RandomModels(scenario.seed)), scenario.frame)))
+
+
+def logged(scenario: Scenario, gateway: Gateway, ahead: AskAhead | None = None) -> list[Event]:
+    """Replay a scenario, and return the events in the order in which they were logged."""
+    observer, book = Observer(scenario.seed), scenario.book
+    engine = observer.engine = Engine(Desk(book, REPLAY), SimulatedExchange(book), gateway, observer, ahead)
     for number, backlog in enumerate(scenario.backlogs):  # entries of the sequencer itself, which no archive contains
         heappush(engine._pending, (backlog.observed_at, 0, -number, backlog))
     for _ in engine.run([scenario.frame], scenario.commands):
         pass
-    return Run(scenario, list(merged(observer.events, scenario.frame)))
+    return observer.events
 
 
 def merged(events: Iterable[Event], frame: Frame) -> Iterator[Event]:

@@ -16,6 +16,7 @@ from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.records import records_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
+from quorum.schemas.wire import Headers
 from quorum.streams.lake.archiver import fields_of
 from quorum.streams.lake.restore import record_of
 from quorum.streams.lake.segments import (
@@ -153,7 +154,7 @@ def test_resumes_at_the_end_of_the_archive_or_reports_why_not(tmp_path: Path) ->
         locate(store, *PLACE, {PLACE: (0, 19)})
 
 
-def message(offset: int, headers: list[tuple[str, bytes | None]] | None = None) -> Message:
+def message(offset: int, headers: Headers | None = None) -> Message:
     key, value = (None, None) if offset % 2 else (b"k%d" % offset, b"")
     return Message(offset=offset, key=key, value=value, headers=headers, timestamp=(1 + offset % 2, 1_000 + offset))
 

@@ -102,14 +102,12 @@ class Answers(NamedTuple):
 
 
 class Foresight(NamedTuple):
-    """The state that questions depend on. `foresee` changes it, so it must be a copy."""
+    """Copies of the fields of Arrays and Record that questions depend on."""
 
     rows: Floats
-    """See Arrays, for the next two as well."""
     seen: Ints
     settings: Floats
     asked_at: Ints
-    """See Record, for the next one as well."""
     asked_price: Floats
 
 

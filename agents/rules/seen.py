@@ -33,7 +33,7 @@ class Observation(msgspec.Struct, frozen=True, gc=False):
 
 
 class SkippedSpan(Protocol):
-    """Clock ticks, and recorded answers to their questions, which a scan applied without emitting events."""
+    """Clock ticks, and the answers to their questions, which a scan applied without emitting events."""
 
     @property
     def entries(self) -> int:

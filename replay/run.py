@@ -79,7 +79,7 @@ class Run:
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
         reasons = cautions(self.book, self._source, has_record=recorded)
         idle = [f"this book will not trade: {each}" for each in reasons]
-        return [*idle, *self._overruled, *caveats.of_marks(self.book)]
+        return [*idle, *self._overruled, *caveats.of_intervals(self.book)]
 
     def stop(self) -> None:
         """End the run before the next event. The results so far are kept and marked as partial."""

@@ -54,7 +54,9 @@ def sweep(
         Path | None,
         typer.Option(help="Folder for the table, the page and the daily returns. Default: runs/BOOK-sweep."),
     ] = None,
-    workers: Annotated[int, typer.Option(min=1, help="Number of processes; each loads the archive into memory.")] = 2,
+    workers: Annotated[
+        int, typer.Option(min=1, help="Number of processes; each keeps the archive and the models' answers in memory.")
+    ] = 2,
 ) -> None:
     """Replay a book under many settings, and compare the results.
 

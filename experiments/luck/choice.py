@@ -19,7 +19,7 @@ from quorum.agents.frame import Floats, Ints
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.plain import check_plain
 from quorum.experiments.luck.verdict import Verdict, judge
-from quorum.replay.measures.caveats import of_marks
+from quorum.replay.measures.caveats import of_intervals
 from quorum.replay.measures.comparison import ranked
 from quorum.replay.measures.curves import counted_days, returns_on
 from quorum.replay.report.compare import Finished
@@ -103,7 +103,7 @@ def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
         trades=best.trades,
         periods_per_year=int(best.setting.get("periods_per_year", book.periods_per_year)),
         trials=tuple(outcome.trial for outcome in outcomes),
-        caveats=(*stopped, *of_marks(book), *hindsight_caveats(book)),
+        caveats=(*stopped, *of_intervals(book), *hindsight_caveats(book)),
     )
     returns = np.array([outcomes[row].returns for row in rows]).T
     return Choice(chosen, rows, np.array(best.days), returns, np.array(best.market))
@@ -157,6 +157,6 @@ def _of_run(run: Finished) -> Choice:
         trades=int(summary.metrics.get("trades") or 0),
         periods_per_year=book.periods_per_year,
         trials=(trial_of_run(book, summary),),
-        caveats=(*partial, *summary.caveats, *of_marks(book), *hindsight_caveats(book)),
+        caveats=(*partial, *summary.caveats, *of_intervals(book), *hindsight_caveats(book)),
     )
     return Choice(chosen, [0], days, own[:, None], market)

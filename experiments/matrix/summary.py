@@ -22,7 +22,7 @@ from quorum.experiments.matrix.scoring import Metrics, Score, chained, mean_of, 
 from quorum.experiments.matrix.spec import Matrix
 from quorum.replay.cassette.find import asked_outside
 from quorum.replay.formats import day
-from quorum.replay.measures.caveats import of_marks
+from quorum.replay.measures.caveats import of_intervals
 from quorum.replay.measures.comparison import sweep_caveats
 from quorum.replay.sweep import Outcome, Setting
 
@@ -132,7 +132,7 @@ def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
         trades=sum(outcome.trades for outcome in runs[0]),
         periods_per_year=runner.plan.periods_per_year,
         trials=tuple(outcome.trial for run in runs for outcome in run),
-        caveats=(*of_marks(book), *hindsight_caveats(book)),
+        caveats=(*of_intervals(book), *hindsight_caveats(book)),
     )
     rows = [row for row, one in enumerate(ranking) if one.metrics]
     market = _on(days, [replace(outcome, returns=outcome.market) for outcome in runs[0]])

@@ -31,8 +31,6 @@ from quorum.schemas.events.verdicts import VerdictRequested
 
 BATCH = 256
 """Number of questions in a batch, unless the book has more instruments. Their events fit into the processor's cache."""
-MAX_UNMEASURED = 65_536
-"""Maximum number of questions, of about 5 kB each, that are kept only because their outcomes were deferred."""
 _RESULT = Ask._fields.index("bias")
 
 
@@ -67,7 +65,6 @@ class AskAhead:
         self._analysts = Analysts(book, features, Rollout(book, features, lambda each: each.action), lambda *_: ())
         self._latency = NS_PER_MS * max(book.models[name].latency_ms for name in book.asked)
         self._batch = Batch(Answers.blank(0), 0, [], [])
-        self._measured = 0
 
     def cover(self, desk: BulkDesk, frame: Frame, row: int, input_at: int) -> int:
         """Give a desk at `row` a new batch if it needs one. Return the time at which its scan should stop for the next.
@@ -92,9 +89,7 @@ class AskAhead:
             desk.outcomes.defer(applied)
         if self._shared is None:  # a sweep reports no coverage, and keeps its batches anyway
             self._gateway.count(self._batch.sourced[first * self.models : end * self.models])
-            if self.applied > self._measured + MAX_UNMEASURED:
-                self._measured = self.applied
-                desk.outcomes.catch_up()
+            desk.outcomes.catch_up()
         return applied
 
     def _next_batch(self, desk: BulkDesk, frame: Frame, lo: int, hi: int) -> Batch:
@@ -136,10 +131,11 @@ class AskAhead:
         consensus.state.open.clear()
         for request in requests:
             consensus.on_verdict_requested(request)
+        kept = requests if self.are_logged else []
         for verdict in arrived:
             for vote in consensus.on_answer(verdict):
-                return Question(requests, arrived, self._unless_followed(vote))  # type: ignore[arg-type]
-        return Question(requests, arrived, None)
+                return Question(kept, arrived, self._unless_followed(vote))  # type: ignore[arg-type]
+        return Question(kept, arrived, None)
 
     def _unless_followed(self, vote: Vote) -> Vote | None:
         reason = vote.reason if type(vote) is ConsensusFailed else ""

@@ -34,6 +34,7 @@ class Question(msgspec.Struct, frozen=True, gc=False):
     """The events of a question about one instrument, without their `seq`."""
 
     requests: list[VerdictRequested]
+    """Empty unless they are logged."""
     verdicts: list[Verdict]
     """In order of arrival."""
     vote: Vote | None
@@ -85,7 +86,7 @@ class AppliedQuestions:
             k: event
             for k, a in last.items()
             for event in self._answers(bisect_right(self._ends, a) - 1)
-            if type(event) is ConsensusReached and event.question == questions[a].requests[0].question
+            if type(event) is ConsensusReached and event.question == questions[a].verdicts[0].question
         }
 
     def __iter__(self) -> Iterator[Observation]:

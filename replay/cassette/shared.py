@@ -1,4 +1,4 @@
-"""What the runs of a sweep share in one process: every verdict, and the questions that a scan can answer by itself.
+"""What the runs of a sweep share in one process: verdicts, and batches of questions that a scan can apply.
 
 A question contains nothing about the portfolio, so runs that differ only in how they trade ask the same ones. The first
 of them asks, and the others apply its batches.
@@ -7,6 +7,7 @@ of them asks, and the others apply its batches.
 from __future__ import annotations
 
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -21,8 +22,8 @@ from quorum.replay.cassette.voters import check_voters
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import VerdictRequested
 
-MAX_KEPT = 8
-"""Number of different ways to ask and to count votes whose questions are kept."""
+MAX_KEPT_VERDICTS = 300_000
+"""Number of verdicts, of 1 to 2 kB each, that are kept besides those that the current run uses."""
 
 
 class SharedGateway:
@@ -41,6 +42,20 @@ class SharedGateway:
         return answer
 
 
+class _Kept(NamedTuple):
+    """What the runs that ask the same questions share."""
+
+    verdicts: dict[tuple[str, str], Verdict]
+    """Answers to the requests that were made one at a time."""
+    batches: dict[bytes, dict[int, Batch]]
+    """By the settings that decide the votes, the most recently used last."""
+
+    @property
+    def size(self) -> int:
+        """Number of verdicts."""
+        return len(self.verdicts) + sum(len(one.sourced) for each in self.batches.values() for one in each.values())
+
+
 class SharedAnswers:
     """The sources of answers for the runs of one process."""
 
@@ -48,18 +63,21 @@ class SharedAnswers:
         """Read the verdicts of a run and of a cassette."""
         self._run, self._asked = run, None if cassette is None else load_asked(cassette)
         self._recorded = RecordedVerdicts.load(run) if run else RecordedVerdicts()
-        self._verdicts: dict[bytes, dict[tuple[str, str], Verdict]] = {}
-        self._batches: dict[bytes, dict[int, Batch]] = {}
-        """By the settings that decide questions and votes, the most recently used last."""
+        self._kept: dict[bytes, _Kept] = {}
+        """By the settings that decide the questions, the most recently used last."""
 
     def for_run(self, book: Book) -> tuple[SharedGateway, AskAhead | None]:
         """Return the two sources of a run's answers. Raises BookError, see `check_voters`."""
         check_voters(self._run, book)
-        voters = msgspec.json.encode((book.models, book.on_unrecorded))
-        settings = book.name, book.features, book.analysts, book.consensus, book.strategy.override_confidence
-        key = voters + msgspec.json.encode((settings, instruction_of(book)))
-        batches = self._batches[key] = self._batches.pop(key, {})
-        if len(self._batches) > MAX_KEPT:
-            del self._batches[next(iter(self._batches))]
+        asking = book.name, book.models, book.on_unrecorded, book.features, book.analysts, instruction_of(book)
+        counting = msgspec.json.encode((book.consensus, book.strategy.override_confidence))
+        key = msgspec.json.encode(asking)
+        kept = self._kept.pop(key, None) or _Kept({}, {})
+        batches = kept.batches.pop(counting, {})
+        spare = _Kept({}, kept.batches)
+        while spare.size + sum(each.size for each in self._kept.values()) > MAX_KEPT_VERDICTS:
+            oldest = self._kept or kept.batches
+            del oldest[next(iter(oldest))]
+        self._kept[key], kept.batches[counting] = kept, batches
         gateway = ReplayGateway(book, self._recorded, offline_voters(book), self._asked)
-        return SharedGateway(gateway, self._verdicts.setdefault(voters, {})), ask_ahead(book, gateway, shared=batches)
+        return SharedGateway(gateway, kept.verdicts), ask_ahead(book, gateway, shared=batches)

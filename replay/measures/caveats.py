@@ -43,8 +43,15 @@ def of_trading(
         yield "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them."
 
 
-def of_marks(book: Book) -> Iterator[str]:
-    """Yield a warning if some midnights have no mark of equity."""
+def of_intervals(book: Book) -> Iterator[str]:
+    """Yield a warning if scheduled questions are skipped, or if some midnights have no mark of equity."""
+    every_min, deadline_s = book.analysts.every_min, book.analysts.deadline_s
+    if book.asked and deadline_s > 60 * every_min:
+        yield (
+            f"analysts.deadline_s {deadline_s} is longer than every_min, and a question waits for the last one's"
+            f" deadline, so models are asked only every {-(-deadline_s // (60 * every_min)) * every_min} minutes;"
+            f" use at most {60 * every_min}."
+        )
     if NS_PER_DAY % (book.mark_every_min * NS_PER_MIN):
         yield (
             f"mark_every_min {book.mark_every_min} does not divide a day, which distorts daily returns and the Sharpe"

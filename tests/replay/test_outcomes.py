@@ -90,7 +90,7 @@ def test_deferred_observations_keep_few_rows_and_lose_nothing(
     saved = []
     for in_batches in (False, True):
         gateway, desk = ReplayGateway(BOOK, RecordedVerdicts.load(run), {}), Desk(BOOK)
-        ahead = ask_ahead(BOOK, gateway) if in_batches else None
+        ahead = ask_ahead(BOOK, gateway, shared={}) if in_batches else None
         engine = Engine(desk, SimulatedExchange(BOOK), gateway, Decisions(), ahead)
         for number, _ in enumerate(engine.run(MARKET.frames(7)), 1):
             assert desk.outcomes.excursions.queued - desk.outcomes.excursions.read < 70

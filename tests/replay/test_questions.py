@@ -38,7 +38,7 @@ from quorum.replay.log import LogMode, MemoryLog, NoLog
 from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.replay.sweep import Sources, settings_of, sweep
+from quorum.replay.sweep import Sources, book_with, settings_of, sweep
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -273,15 +273,13 @@ def test_applies_questions_among_texts_and_commands(tmp_path: Path) -> None:
     assert 0 < result.applied < result.coverage["trend"].requests
 
 
-def test_outcomes_that_are_not_logged_do_not_keep_batches_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ahead, "MAX_UNMEASURED", 20)
+def test_a_replay_without_a_full_log_keeps_no_batches_for_its_outcomes() -> None:
     book, desk = asking(), Desk(asking())
     gateway = ReplayGateway(book, RecordedVerdicts(), offline_voters(book))
     list(Engine(desk, SimulatedExchange(book), gateway, NoLog(), ahead.ask_ahead(book, gateway)).run(quiet(1).frames()))
     measured = desk.outcomes.state.noted
     desk.outcomes.catch_up()
-    assert measured > desk.outcomes.state.noted / 2
-    compare(book, None, quiet(1), batch_rows=200)
+    assert measured == desk.outcomes.state.noted > 0
 
 
 # Questions that are not the foreseen ones
@@ -468,6 +466,28 @@ def test_a_sweep_applies_the_batches_of_its_first_run_to_the_others(peeked: list
     assert together == [outcome for setting in varied for outcome in sweep(data, [setting], sources, 1)]
     assert shared < (len(peeked) - shared) / 2
     assert len({outcome.end_equity for outcome in together}) > 3
+
+
+@pytest.mark.parametrize("varied", [{"features.ema_fast": [4, 5, 6]}, {"consensus.agree": [1, 2, 3]}])
+@pytest.mark.parametrize(("most", "is_kept"), [(10_000, True), (100, False)])
+def test_a_sweep_forgets_the_oldest_answers_beyond_its_limit(
+    varied: dict[str, list[int]], most: int, is_kept: bool, peeked: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorum.replay.cassette.shared.MAX_KEPT_VERDICTS", most)
+    shared, asked = SharedAnswers(None, None), []
+    books = [book_with(msgspec.json.decode(encode(asking())), each) for each in settings_of(varied)]
+    for book in (*books, books[-1], books[0]):
+        (gateway, batches), before = shared.for_run(book), len(peeked)
+        list(Engine(Desk(book), SimulatedExchange(book), gateway, NoLog(), batches).run(quiet(1).frames()))
+        asked.append(len(peeked) > before)
+    assert asked == [True, True, True, False, not is_kept]
+
+
+def test_warns_that_a_long_deadline_skips_questions(tmp_path: Path) -> None:
+    settings = Settings(archive=_archived(quiet(1), tmp_path / "archive"), out=tmp_path / "out")
+    for deadline_s, warning in ((300, ""), (301, "only every 10 minutes"), (601, "only every 15 minutes")):
+        cautions = Run(asking(analysts=replace(asking().analysts, deadline_s=deadline_s)), settings).cautions()
+        assert warning in str(cautions) if warning else not cautions
 
 
 def test_runs_with_another_instruction_share_no_batches() -> None:

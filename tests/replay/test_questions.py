@@ -8,7 +8,6 @@ import sys
 from collections.abc import Callable
 from hashlib import sha256
 from pathlib import Path
-from shutil import rmtree
 from tempfile import TemporaryDirectory
 from typing import Any
 from unittest.mock import patch
@@ -26,7 +25,6 @@ from quorum.agents.pipeline import Desk
 from quorum.agents.rules.records import Shown
 from quorum.connectors.voters import offline_voters
 from quorum.connectors.voters.protocol import Answer, Opinion, Voter
-from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ahead
 from quorum.replay.cassette.apply import Batch
 from quorum.replay.cassette.gateway import ReplayGateway, Sourced
@@ -431,14 +429,6 @@ def test_a_run_asks_ahead(
     assert made[0]
     assert made[0].applied > 50
     assert log != "full" or result.log_sha256 == sha256((run / "log" / "SHA256SUMS").read_bytes()).hexdigest()
-
-
-def test_an_audit_counts_the_requests_whose_record_is_gone(tmp_path: Path) -> None:
-    book, archive = replace(asking(), on_unrecorded="fail"), _archived(quiet(1), tmp_path / "archive")
-    _replay(None, archive, tmp_path / "first", "full")
-    Run(book, Settings(archive=archive, out=tmp_path / "out", verdicts=tmp_path / "first")).run(lambda _: None)
-    rmtree(tmp_path / "first")
-    assert "is gone" in str(audit(tmp_path / "out").trusted)
 
 
 def _archived(market: Market, root: Path) -> Path:

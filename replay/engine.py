@@ -98,6 +98,8 @@ class Engine:
         self._ahead = ahead
         if ahead is not None:
             desk.expect_answers()
+            if not ahead.are_logged:
+                desk.outcomes.switch_off()
         self._pending: list[tuple[int, int, int, Event]] = []
         self._pushed = 0
         self._inputs: Iterator[Event] = iter(())

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from heapq import heappop, heappush, heapreplace
-from itertools import chain
 from operator import attrgetter
 
 import msgspec
@@ -31,10 +30,6 @@ from quorum.schemas.fields import Regime
 
 MAX_HORIZON_NS = 7 * NS_PER_DAY
 """Maximum horizon. Predictions for longer are measured after this time."""
-MAX_DEFERRED = 65_536
-"""Maximum number of deferred batches of observations. Beyond it, all are applied to the state."""
-MAX_DEFERRED_ROWS = 1_000_000
-"""Maximum number of rows of market data, of 88 bytes each, that are kept for deferred observations."""
 
 
 class Prediction(msgspec.Struct, kw_only=True, order=True):
@@ -81,7 +76,7 @@ class Outcomes(Agent[OutcomesState]):
         """`features` provides the prices at both ends."""
         super().__init__(book, OutcomesState(open=[]))
         self._features = features
-        self._deferred: list[Iterable[Observation]] = []
+        self._is_on = True
         self._every = book.analysts.every_min * NS_PER_MIN
         self._bias_ns = book.strategy.bias_ttl_min * NS_PER_MIN
         self._period_ns = book.outcomes.scorecard_days * NS_PER_DAY
@@ -98,42 +93,24 @@ class Outcomes(Agent[OutcomesState]):
 
     def on_opinion(self, event: VerdictGiven | ConsensusReached) -> Iterable[Event]:
         """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a bias."""
-        return self._observe(event, event.instrument) if predicts(event) else ()
+        return self._observe(event, event.instrument) if self._is_on and predicts(event) else ()
 
     def on_clock_ticked(self, event: ClockTicked) -> Iterable[Event]:
         """Measure predictions whose horizon has ended. Postpone one if its instrument has not traded since."""
-        return self._observe(event) if self._deferred or event.observed_at >= self.state.due else ()
+        return self._observe(event) if event.observed_at >= self.state.due else ()
 
     def pass_rows(self, frame: Frame, lo: int, hi: int) -> None:
         """Take note of rows [lo, hi), which have just been applied, and let go of earlier frames."""
-        excursions, before = self.excursions, self.excursions.queued
-        if lo == hi or not excursions.queue(frame, lo, hi):
-            return
-        if self._deferred:  # their outcomes are not emitted, so only the rows of predictions that stay open matter
-            excursions.drop_before(frame.observed_at.item(lo) - MAX_HORIZON_NS - self._every)
-            if before - excursions.read <= MAX_DEFERRED_ROWS:
-                return
-            self.catch_up()
-        excursions.read_to(before)
+        before = self.excursions.queued
+        if lo < hi and self.excursions.queue(frame, lo, hi):
+            self.excursions.read_to(before)
 
-    def defer(self, observations: Iterable[Observation]) -> None:
-        """Defer observations until the state is needed. Nothing is measured in the meantime.
-
-        This is for a host that does not keep outcomes, in a book where no agent depends on them.
-        """
-        self._deferred.append(observations)
-        if len(self._deferred) > MAX_DEFERRED:
-            self.catch_up()
-
-    def catch_up(self) -> None:
-        """Apply the deferred observations to the state."""
-        deferred, self._deferred = self._deferred, []
-        for observation in chain.from_iterable(deferred):
-            self.record(observation)
+    def switch_off(self) -> None:
+        """Record no predictions. This is for a host that keeps no outcomes, of a book whose votes do not learn."""
+        self._is_on = self.is_detailed = False
 
     def snapshot(self) -> bytes:
         """Encode the state, with predictions in the order in which they will be measured."""
-        self.catch_up()
         self.excursions.read_to(self.excursions.queued)
         for prediction in self.state.open:
             if prediction.regime:
@@ -148,7 +125,6 @@ class Outcomes(Agent[OutcomesState]):
         return saved
 
     def _restored(self) -> None:
-        self._deferred.clear()
         self.excursions = Excursions(len(self.book.instruments))
         for prediction in self.state.open:
             if self.is_detailed and prediction.extremes:
@@ -161,10 +137,7 @@ class Outcomes(Agent[OutcomesState]):
         prices, position = rows[:, f.PRICE], self.excursions.queued
         index = self.index_of.get(instrument) if self.is_detailed else None
         regime = 0 if index is None else regime_index(rows, index)
-        if not self._deferred:
-            return self.record(Observation(event, prices, seen_at, regime, position))
-        self.defer((Observation(event, prices.copy(), seen_at.copy(), regime, position),))
-        return ()
+        return self.record(Observation(event, prices, seen_at, regime, position))
 
     def record(self, observation: Observation) -> list[Event]:
         """Apply an observation to the state, and return the outcomes and scorecards that are due."""

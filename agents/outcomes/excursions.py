@@ -130,9 +130,3 @@ class Excursions:
             self.read = end
             if end == span.end and len(self._spans) > 1:
                 self._spans.popleft()
-
-    def drop_before(self, time: int) -> None:
-        """Drop the spans that were wholly observed before a time, without reading them."""
-        spans = self._spans
-        while len(spans) > 1 and spans[0].frame.observed_at[spans[0].end - spans[0].offset - 1] < time:
-            self.read = spans.popleft().end

@@ -55,7 +55,7 @@ class AskAhead:
     ) -> None:
         """`shared` keeps all batches, by their start, for replays of the same data that ask and count alike."""
         self.are_logged = are_logged
-        """Whether the replay keeps a full log, which needs the events of every question and their outcomes."""
+        """Whether the replay keeps a full log, which needs every event. No other log contains outcomes."""
         self.models = len(book.asked)
         """Number of verdicts per question."""
         self.applied = 0
@@ -85,11 +85,8 @@ class AskAhead:
         applied = AppliedQuestions(desk, self._batch, seqs)
         desk.finish_questions(applied, applied.votes())
         self.applied += end - first
-        if not self.are_logged:
-            desk.outcomes.defer(applied)
-        if self._shared is None:  # a sweep reports no coverage, and keeps its batches anyway
+        if self._shared is None:  # a sweep reports no coverage
             self._gateway.count(self._batch.sourced[first * self.models : end * self.models])
-            desk.outcomes.catch_up()
         return applied
 
     def _next_batch(self, desk: BulkDesk, frame: Frame, lo: int, hi: int) -> Batch:

@@ -65,7 +65,7 @@ class AppliedQuestions:
         notes, first = desk.notes, desk.asked
         self._book, self._index_of, self._offset = desk.book.name, desk.features.index_of, desk.offset
         self._batch, self._seqs = batch, seqs
-        self._notes = notes._replace(seen_at=notes.seen_at.copy(), regimes=notes.regimes.copy())
+        self._notes = notes
         self._ends = [first, *notes.asked]
         """The `n`-th tick asks the questions from the `n`-th of these indexes to the next."""
         count = self._ends[-1] - first
@@ -89,11 +89,6 @@ class AppliedQuestions:
             if type(event) is ConsensusReached and event.question == questions[a].verdicts[0].question
         }
 
-    def __iter__(self) -> Iterator[Observation]:
-        """Yield ticks and predictions in journal order, with the market data at that time."""
-        for n, tick in enumerate(self._ticks()):
-            yield from self._observed(n, tick, self._answers(n))
-
     def journaled(self) -> Iterator[Event]:
         """Yield the ticks and verdicts in journal order."""
         for n, tick in enumerate(self._ticks()):
@@ -101,7 +96,7 @@ class AppliedQuestions:
             yield from (event for event in self._answers(n) if type(event) not in _VOTES)
 
     def write(self, log: Log, span: MarkedSpan | None, outcomes: Outcomes) -> None:
-        """Log all events, the equity marks of `span`, and the outcomes that they lead to. One topic at a time."""
+        """Log all events, the equity marks of `span`, and the outcomes that follow. Call it before the next scan."""
         journal, derived, questions = log.journal, log.derived, self._batch.questions
         for seq, (first, end) in zip(self._seqs, pairwise(self._ends), strict=True):
             for question in questions[first:end]:

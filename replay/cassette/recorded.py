@@ -31,6 +31,8 @@ Key = tuple[str, str, str]
 NO_ANSWERS = frozenset({"not_recorded", "over_budget"})
 """Failure reasons that mean that no model was asked."""
 _TYPES = frozenset({"VerdictGiven", "VerdictFailed"})
+_GIVEN = b'{"type":"VerdictGiven",'
+"""How most lines begin. They need not be parsed twice."""
 
 
 class _Head(msgspec.Struct):
@@ -133,7 +135,9 @@ class RecordedVerdicts:
                     f"{place}: verdict {verdict.id} of {model!r} contradicts {earlier.id}, which answers the"
                     f" same request {verdict.cause}; keep one of them"
                 )
-        insort(self._by_key.setdefault((model, parameters, verdict.prompt_sha256), []), verdict, key=_order)
+        answers = self._by_key.setdefault((model, parameters, verdict.prompt_sha256), [verdict])
+        if answers[0] is not verdict:
+            insort(answers, verdict, key=_order)
 
 
 def _order(verdict: Verdict) -> tuple[int, str]:
@@ -181,7 +185,7 @@ def _of_archive(root: Place) -> Iterator[tuple[str, Verdict]]:
 def _verdict(place: str, payload: bytes) -> Verdict | None:
     """Read one event. Return None if it is valid but not a verdict."""
     try:
-        if _head.decode(payload).type not in _TYPES:
+        if not payload.startswith(_GIVEN) and _head.decode(payload).type not in _TYPES:
             return None
         event = decode(payload)
     except (*UNREADABLE, RefusedError) as error:

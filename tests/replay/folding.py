@@ -82,6 +82,8 @@ def replayed(
     log = full_log or decisions
     aheads = [ask_ahead(book, gateway, are_logged=bool(full_log), shared=shared) for _ in range(2 * in_batches)]
     engine, successor = (Engine(Desk(book), SimulatedExchange(book), gateway, log, a) for a in aheads or (None, None))
+    if not full_log and ask_ahead(book, gateway):  # as in batches, so that the checkpoints can be compared
+        engine.desk.outcomes.switch_off()
     running = engine.run(frames, inputs)
     for number, _ in enumerate(frames, 1):
         next(running)

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.outcomes import agent
 from quorum.agents.pipeline import Desk
 from quorum.connectors.query.database import run_database
 from quorum.replay.cassette.ahead import ask_ahead
@@ -22,7 +21,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from tests.replay.excursions import naive_excursion
-from tests.replay.folding import Decisions, compare, compare_full_logs, record
+from tests.replay.folding import compare, compare_full_logs, lines_of, record
 from tests.replay.market import IDS, START, engine_of
 from tests.replay.test_questions import asking, quiet
 
@@ -74,29 +73,22 @@ def test_frames_of_one_row_give_the_same_outcomes(run: Path) -> None:
     assert [line.strip() for line in log.lines["portfolio"]] == (run / "log/portfolio.jsonl").read_bytes().splitlines()
 
 
-def test_recorded_answers_leave_the_same_state_at_every_checkpoint(run: Path) -> None:
-    assert compare(BOOK, run, MARKET, batch_rows=97, resume=4).applied > 50
+def test_no_decision_depends_on_whether_outcomes_are_measured(run: Path) -> None:
+    measured = MemoryLog()
+    list(engine_of(BOOK, measured).run(MARKET.frames()))
+    result = compare(BOOK, run, MARKET, batch_rows=97, resume=4)
+    assert result.applied > 50
+    assert lines_of(result.lines, "OrderRequested") == lines_of(measured.lines["orders"], "OrderRequested") != []
 
 
 def test_recorded_answers_lead_to_the_same_outcomes_in_a_full_log(run: Path) -> None:
     assert compare_full_logs(replace(BOOK, name="other"), run, MARKET, batch_rows=97, resume=4) > 50
 
 
-@pytest.mark.parametrize(("limit", "value"), [("MAX_HORIZON_NS", 20 * NS_PER_MIN), ("MAX_DEFERRED_ROWS", 60)])
-def test_deferred_observations_keep_few_rows_and_lose_nothing(
-    run: Path, monkeypatch: pytest.MonkeyPatch, limit: str, value: int
-) -> None:
-    monkeypatch.setattr(agent, limit, value)
-    saved = []
-    for in_batches in (False, True):
-        gateway, desk = ReplayGateway(BOOK, RecordedVerdicts.load(run), {}), Desk(BOOK)
-        ahead = ask_ahead(BOOK, gateway, shared={}) if in_batches else None
-        engine = Engine(desk, SimulatedExchange(BOOK), gateway, Decisions(), ahead)
-        for number, _ in enumerate(engine.run(MARKET.frames(7)), 1):
-            assert desk.outcomes.excursions.queued - desk.outcomes.excursions.read < 70
-            if number == 150:
-                saved.append(desk.snapshot())
-                assert desk.outcomes.state.open
-    assert ahead
-    assert ahead.applied > 50
-    assert saved[0] == saved[1]
+@pytest.mark.parametrize("are_logged", [False, True])
+def test_batches_keep_few_rows_for_outcomes(run: Path, are_logged: bool) -> None:
+    gateway, desk = ReplayGateway(BOOK, RecordedVerdicts.load(run), {}), Desk(BOOK)
+    ahead = ask_ahead(BOOK, gateway, are_logged=are_logged)
+    for _ in Engine(desk, SimulatedExchange(BOOK), gateway, MemoryLog(), ahead).run(MARKET.frames(7)):
+        assert desk.outcomes.excursions.queued - desk.outcomes.excursions.read <= 7
+    assert bool(desk.outcomes.state.noted) == are_logged

@@ -28,7 +28,6 @@ from quorum.connectors.voters.protocol import Answer, Opinion, Voter
 from quorum.replay.cassette import ahead
 from quorum.replay.cassette.apply import Batch
 from quorum.replay.cassette.gateway import ReplayGateway, Sourced
-from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -269,15 +268,6 @@ def test_applies_questions_among_texts_and_commands(tmp_path: Path) -> None:
     result = compare(book, record(tmp_path, book, market), market)
     assert b'"part":"text"' in (tmp_path / REQUESTS).read_bytes()
     assert 0 < result.applied < result.coverage["trend"].requests
-
-
-def test_a_replay_without_a_full_log_keeps_no_batches_for_its_outcomes() -> None:
-    book, desk = asking(), Desk(asking())
-    gateway = ReplayGateway(book, RecordedVerdicts(), offline_voters(book))
-    list(Engine(desk, SimulatedExchange(book), gateway, NoLog(), ahead.ask_ahead(book, gateway)).run(quiet(1).frames()))
-    measured = desk.outcomes.state.noted
-    desk.outcomes.catch_up()
-    assert measured == desk.outcomes.state.noted > 0
 
 
 # Questions that are not the foreseen ones

@@ -1,6 +1,6 @@
 """Measure every case that has a speed target, one after the other, and print the results next to the targets.
 
-It takes about 18 minutes on an idle machine. The cases on Kafka need a JDK and Maven, and the ratios to NautilusTrader
+It takes about 17 minutes on an idle machine. The cases on Kafka need a JDK and Maven, and the ratios to NautilusTrader
 need the environment that `make bench` builds. A case that cannot run is reported, and the exit status is then 1. A
 missed target is a result, not a failure. Run it from the repository's root: `python -m benchmarks.speed`.
 """

@@ -30,7 +30,7 @@ from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import VerdictRequested
 
 BATCH = 256
-"""Number of questions in a batch, unless the book has more instruments. Their events fit into the processor's cache."""
+"""Number of questions in a batch, unless the book has more instruments."""
 _RESULT = Ask._fields.index("bias")
 
 
@@ -100,7 +100,7 @@ class AskAhead:
         return batches[desk.ask_at]
 
     def _asked(self, answers: Answers, until: int) -> Batch:
-        """Ask these questions and fill in their results. One step for all questions at a time is much faster."""
+        """Ask these questions, count their votes, and fill in their results."""
         requests = self._requests(answers)
         sourced = list(map(self._gateway.peek, chain.from_iterable(requests)))
         verdicts, models = [verdict for verdict, _ in sourced], self.models
@@ -116,9 +116,8 @@ class AskAhead:
         foreseen = zip(answers.asks[:-1, :_RESULT].tolist(), answers.shown[:-1].tolist(), strict=True)
         for (at, k, seen_at, kind, number, interval_ns), numbers in foreseen:
             instrument = instruments[k].id
-            price = price_part(
-                instrument, market_id(instrument, kind_name(kind, interval_ns), number), seen_at, numbers
-            )
+            cites = market_id(instrument, kind_name(kind, interval_ns), number)
+            price = price_part(instrument, cites, seen_at, numbers)
             requests.append(self._analysts.requests(clock_tick(name, at, 0), "cadence", price))
         return requests
 

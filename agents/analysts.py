@@ -69,6 +69,11 @@ def digest_of(instruction: bytes, parts: Iterable[PromptPart]) -> str:
     return sha256(b"\n".join([instruction, *map(encode, parts)])).hexdigest()
 
 
+def skips_questions(book: Book) -> bool:
+    """Return whether a deadline outlasts the interval. The next scheduled question waits for it."""
+    return book.analysts.deadline_s > 60 * book.analysts.every_min
+
+
 def price_part(instrument: str, cites: str, observed_at: int, numbers: Sequence[float]) -> PricePart:
     """Return the market data of a question. `numbers` are in the order of Shown."""
     close, return_since_ask, ema_fast, ema_slow, rsi, atr, volatility, drawdown, bars = numbers

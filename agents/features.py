@@ -15,10 +15,10 @@ import numpy as np
 from msgspec.structs import asdict
 
 from quorum.agents.agent import Agent, Handler, Moves, State
-from quorum.agents.frame import QUOTE, Floats, Frame, Ints, kind_name
+from quorum.agents.frame import QUOTE, Floats, Frame, Ints, row_id
 from quorum.agents.rules.indicators import learn
 from quorum.agents.rules.records import Closed, Forming, Row, Settings
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, base_of, market_id
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, base_of
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.decisions import NewsVetted
@@ -206,7 +206,7 @@ class Features(Agent[FeaturesState]):
         if self.state.ids[index]:
             return self.state.ids[index]
         _, kind, number, interval_ns, _ = self.state.seen[index].tolist()
-        return market_id(self.instruments[index], kind_name(kind, interval_ns), number)
+        return row_id(self.instruments[index], kind, interval_ns, number)
 
 
 def _unseen(count: int) -> Floats:

@@ -35,6 +35,11 @@ def kind_name(kind: int, interval_ns: int) -> str:
     return f"bar{interval_ns // NS_PER_S}" if kind == BAR else ("", "trade", "quote")[kind]
 
 
+def row_id(instrument: str, kind: int, interval_ns: int, number: int) -> str:
+    """Return the id of a market event whose producer did not assign one."""
+    return market_id(instrument, kind_name(kind, interval_ns), number)
+
+
 class Columns(NamedTuple):
     """The columns of a frame, as kernels take them."""
 
@@ -115,8 +120,8 @@ class Frame:
         """Return the id of the event in row `row`."""
         if self.ids and self.ids[row]:
             return self.ids[row]
-        name = kind_name(self.kind.item(row), int(self.values.item(row, 5)))
-        return market_id(self.instruments[self.instrument.item(row)], name, self.number.item(row))
+        instrument = self.instruments[self.instrument.item(row)]
+        return row_id(instrument, self.kind.item(row), int(self.values.item(row, 5)), self.number.item(row))
 
     def event(self, row: int, book: str, seq: int) -> Event:
         """Return the event in row `row`."""

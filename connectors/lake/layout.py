@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from operator import attrgetter
@@ -123,7 +122,7 @@ class RawColumns:
 
     def __init__(self) -> None:
         self.rows = 0
-        self._numbers = [array("q") for _ in range(6)]
+        self._numbers = [bytearray() for _ in range(6)]
         """Offsets, timestamps and their types, then the sizes of keys, headers and values, with -1 for null."""
         self._data: list[list[bytes]] = [[] for _ in range(3)]
 
@@ -139,7 +138,7 @@ class RawColumns:
                 data.append(b"".join(filter(None, column)))
                 columns[place] = [-1 if item is None else len(item) for item in column]
         for numbers, column in zip(self._numbers, columns, strict=True):
-            numbers.frombytes(pack(f"{len(column)}q", *column))
+            numbers.extend(pack(f"{len(column)}q", *column))
         self.rows += len(records.offsets)
         return len(self._data[-1][-1])
 

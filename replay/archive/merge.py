@@ -10,9 +10,8 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from quorum.agents.frame import BAR, Ints, kind_name
+from quorum.agents.frame import BAR, Ints, row_id
 from quorum.replay.archive.rows import Rows, concat, in_order, series
-from quorum.schemas.base import market_id
 from quorum.schemas.errors import ArchiveError
 
 NEIGHBOURHOOD_ROWS = 8192
@@ -192,9 +191,9 @@ class Deduplicator:
 
     def _conflict(self, rows: Rows, first: int, second: int) -> ArchiveError:
         key = self.instruments[rows.instrument[first]]
-        kind = kind_name(int(rows.kind[first]), int(rows.values[first, 5]))
+        name = row_id(key, int(rows.kind[first]), int(rows.values[first, 5]), int(rows.number[first]))
         return ArchiveError(
-            f"two rows with the id {market_id(key, kind, int(rows.number[first]))} differ (observed at"
+            f"two rows with the id {name} differ (observed at"
             f" {rows.observed_at[first]}: {rows.values[first].tolist()}; observed at"
             f" {rows.observed_at[second]}: {rows.values[second].tolist()}); remove one of the two sources"
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -63,11 +64,9 @@ class AuditGateway(ReplayGateway):
         """Return the verdict on a request that the journal must contain."""
         if not self._may_differ:
             return super().answer(request)
-        try:
+        found = None
+        with suppress(QuorumError):  # a missing verdict ended the run, or its source is missing now
             found = super().answer(request)
-        except QuorumError:  # a missing verdict ended the run, or its source is missing now
-            found = None
-            self._count(request.model).requests += 1
         recorded = self._recorded_verdict(request.id)
         if recorded is None:
             return found or failed(request, "not_recorded", NEVER_MS)

@@ -11,18 +11,18 @@ from collections.abc import Sequence
 from itertools import chain
 
 from quorum.agents.agent import NEVER
-from quorum.agents.analysts import Analysts, price_part
+from quorum.agents.analysts import Analysts, price_part, skips_questions
 from quorum.agents.bulk.desk import BulkDesk
 from quorum.agents.bulk.layout import KEEP, REFUSED, Answers, Ask
 from quorum.agents.consensus import Consensus
 from quorum.agents.features import Features
-from quorum.agents.frame import Frame, kind_name
+from quorum.agents.frame import Frame, row_id
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.rules.crossing import bias_of
 from quorum.replay.cassette.apply import AppliedQuestions, Batch, Question, Vote, by_arrival
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import Verdict
-from quorum.schemas.base import NS_PER_MS, market_id
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import clock_tick
@@ -42,7 +42,7 @@ def ask_ahead(
     if book.questions_depend_on_trades or book.consensus.learns or analysts.screen or book.rollout.candidates:
         return None
     is_watched = book.breakers.uses(("failed_verdicts", "disagreement", "data_gap"))  # the last checks at every tick
-    if is_watched or not analysts.models or analysts.deadline_s > analysts.every_min * 60:
+    if is_watched or not analysts.models or skips_questions(book):
         return None
     return AskAhead(book, gateway, are_logged=are_logged, shared=shared)
 
@@ -67,7 +67,7 @@ class AskAhead:
         self._batch = Batch(Answers.blank(0), 0, [], [])
 
     def cover(self, desk: BulkDesk, frame: Frame, row: int, input_at: int) -> int:
-        """Give a desk at `row` a new batch if it needs one. Return the time at which its scan should stop for the next.
+        """Ask the next batch if the desk at `row` needs it. Return the time at which its scan must stop for another.
 
         `input_at` is the time of the next text or command.
         """
@@ -116,8 +116,7 @@ class AskAhead:
         foreseen = zip(answers.asks[:-1, :_RESULT].tolist(), answers.shown[:-1].tolist(), strict=True)
         for (at, k, seen_at, kind, number, interval_ns), numbers in foreseen:
             instrument = instruments[k].id
-            cites = market_id(instrument, kind_name(kind, interval_ns), number)
-            price = price_part(instrument, cites, seen_at, numbers)
+            price = price_part(instrument, row_id(instrument, kind, interval_ns, number), seen_at, numbers)
             requests.append(self._analysts.requests(clock_tick(name, at, 0), "cadence", price))
         return requests
 

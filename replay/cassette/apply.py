@@ -68,8 +68,7 @@ class AppliedQuestions:
         self._notes = notes
         self._ends = [first, *notes.asked]
         """The `n`-th tick asks the questions from the `n`-th of these indexes to the next."""
-        count = self._ends[-1] - first
-        self.entries = len(seqs) + (count and count * len(batch.questions[first].verdicts))
+        self.entries = len(seqs) + len(desk.book.asked) * (self._ends[-1] - first)
 
     @property
     def last_at(self) -> int:

@@ -119,7 +119,11 @@ class ReplayGateway:
         Without a recorded answer, raises QuorumError if the book sets `on_unrecorded: fail`, NotRecordedError if it
         sets `ask` and the model is an outside one, and BookError if the book does not define the model.
         """
-        sourced = self.peek(request)
+        try:
+            sourced = self.peek(request)
+        except QuorumError:  # an audit goes on with the run's own verdict, so the request counts
+            self._count(request.model).requests += 1
+            raise
         self.count((sourced,))
         return sourced[0]
 

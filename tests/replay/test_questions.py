@@ -438,6 +438,17 @@ def _replay(run: Path | None, archive: Path, out: Path, log: LogMode) -> Summary
     return replace(replay.run(lambda _: None), timing={})
 
 
+def test_a_sweep_gives_the_same_outcomes_from_a_recorded_run(run: Path, tmp_path: Path) -> None:
+    archive, data = _archived(quiet(1), tmp_path / "archive"), msgspec.json.decode(encode(asking()))
+    varied = settings_of({"risk.order_pct": [5, 10, 20]})
+    asked = list(sweep(data, varied, Sources(archive=archive), 1))
+    assert list(sweep(data, varied, Sources(archive=archive, verdicts=run), 1)) == asked
+    only_recorded = data | {"on_unrecorded": "fail"}
+    recorded = list(sweep(only_recorded, varied, Sources(archive=archive, verdicts=run), 1))
+    assert [replace(each, trial=None) for each in recorded] == [replace(each, trial=None) for each in asked]
+    assert len({outcome.end_equity for outcome in asked}) == len(asked)
+
+
 def test_a_sweep_applies_the_batches_of_its_first_run_to_the_others(peeked: list[str], tmp_path: Path) -> None:
     sources, data = Sources(archive=_archived(quiet(1), tmp_path)), msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20], "consensus.agree": [1, 2], "features.ema_fast": [4, 5]})

@@ -37,9 +37,8 @@ def by_topic(events: list[Event]) -> dict[str, list[Event]]:
 
 def applied_in(seed: int) -> int:
     """Assert that a seed gives the same log and coverage in batches, and return how many questions were applied."""
-    scenario = (scenario_of if seed % 3 == 0 else managed_scenario_of)(seed)._replace(
-        backlogs=[]
-    )  # no archive contains them
+    scenario = scenario_of(seed) if seed % 3 == 0 else managed_scenario_of(seed)
+    scenario = scenario._replace(backlogs=[])  # no archive contains them
     scenario = with_checks(with_breakers(scenario)) if seed % 5 == 0 else scenario
     single, batched = RandomGateway(scenario), RandomGateway(scenario)
     if (ahead := ask_ahead(scenario.book, batched, are_logged=True)) is None:

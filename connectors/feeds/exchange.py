@@ -12,6 +12,8 @@ from collections.abc import Coroutine, Sequence
 from functools import partial
 from typing import Any
 
+import ccxt
+
 from quorum.connectors.feeds.market import Fields, quote_of, same_quote
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed
@@ -64,20 +66,23 @@ class Exchange:
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish events until canceled. Raises FeedError if the connection or a request fails."""
         venue = make_venue(self._settings, self._markets)
-        quotes = Quotes(self._keys, sink, self._traits)
-        tap(venue, sink, quotes.process)
         try:
             await self._load(venue, sink)
+            keys = {symbol: key for symbol, key in self._keys.items() if symbol in venue.markets}
+            quotes = Quotes(keys, sink, self._traits)
+            tap(venue, sink, quotes.process)
             async with asyncio.TaskGroup() as group:
-                for coroutine in self._coroutines(venue, quotes, sink, since):
+                for coroutine in self._coroutines(venue, keys, quotes, sink, since):
                     group.create_task(coroutine)
         except ExceptionGroup as failed:
+            if failed.subgroup(ccxt.BadSymbol):  # delisted: the next run leaves it out
+                self._markets = None
             raise as_feed_error(venue, self._name, _first(failed)) from None
         finally:
             await venue.close()
 
     async def _load(self, venue: Any, sink: Sink) -> None:  # noqa: ANN401
-        """Load the venue's symbols, once in the lifetime of the feed."""
+        """Load the venue's symbols. Raises FeedError if it has none of the feed's, and reports any that it lacks."""
         try:
             await venue.load_markets()
         except Exception as error:  # noqa: BLE001 - ccxt raises arbitrary exceptions if it cannot parse a response
@@ -85,15 +90,24 @@ class Exchange:
         self._markets = venue.markets
         sink.heartbeat()
         missing = [symbol for symbol in self._keys if symbol not in venue.markets]
-        if missing:
+        if len(missing) == len(self._keys):
             raise FeedError(f"{self._name}: {self._settings.exchange} has no symbol {missing[0]}")
+        for symbol in missing:
+            sink.refuse(f"{self._keys[symbol]}: {self._settings.exchange} has no symbol {symbol}")
 
-    def _coroutines(self, venue: Any, quotes: Quotes, sink: Sink, since: Since) -> list[Coroutine[Any, Any, None]]:  # noqa: ANN401
+    def _coroutines(
+        self,
+        venue: Any,  # noqa: ANN401
+        keys: dict[str, str],
+        quotes: Quotes,
+        sink: Sink,
+        since: Since,
+    ) -> list[Coroutine[Any, Any, None]]:
         settings = self._settings
         backfill_ns = int(settings.backfill_s * NS_PER_S)
         polls = settings.transport == "rest"
         coroutines: list[Coroutine[Any, Any, None]] = []
-        for symbol, key in self._keys.items():
+        for symbol, key in keys.items():
             if "trades" in settings.tell:
                 trade_feed = TradeFeed(venue, symbol, key, sink, self._traits)
                 trade_feed.resume(since.get((TradeTicked, key)), backfill_ns)

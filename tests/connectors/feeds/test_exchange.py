@@ -136,6 +136,20 @@ def test_unnumbered_quotes_are_emitted_only_if_they_changed(
     asyncio.run(scenario())
 
 
+def test_a_delisted_symbol_is_reported_and_the_others_go_on() -> None:
+    async def scenario() -> None:
+        server = kraken_bars()
+        server.settings |= {"symbols": ("GONE/USDT", "BTC/USDT")}
+        async with server.serving():
+            listener = listen(server)
+            async with listener.running() as task:
+                await server.publish(0, 10)
+                await listener.wait_for_events(server.expected[:9], task)
+        assert "has no symbol GONE/USDT" in str(listener.refused)
+
+    asyncio.run(scenario())
+
+
 def test_an_unknown_symbol_is_a_clear_error() -> None:
     async def scenario() -> None:
         server = binance("spot", "trade")

@@ -57,6 +57,7 @@ from quorum.agents.risk.manual import Manual
 from quorum.agents.risk.routing import Router
 from quorum.agents.risk.sizer import Sizer
 from quorum.agents.rollout.agent import Rollout
+from quorum.agents.rules.invariants import is_owners
 from quorum.agents.rules.records import NEW_TARGET, RULE_ANSWERS, WATCH_TRIPS
 from quorum.agents.screen import Screen
 from quorum.agents.series.evaluate import NO_CODE, Runtime
@@ -172,6 +173,10 @@ class Desk(BulkDesk):
             ):
                 return self.follow(self.breakers.on_forgotten_fill(event))
             seen.add(event)
+            if type(event) is OrderFilled and is_owners(
+                event, self.portfolio.quantity(self.portfolio.index_of[event.key])
+            ):
+                return self.follow(self.breakers.on_owners_fill(event))
         refused = self.authority.refuse(event) if isinstance(event, Command) else None
         emitted = self.follow(self.handle(event) if refused is None else [refused])
         return emitted + self.follow(self.orders.advance(event)) if self.orders.state.schedules else emitted

@@ -23,13 +23,14 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0, help="seed of the first")
     parser.add_argument("--exits", action="store_true", help="also move stops, take profits in parts and add")
     parser.add_argument("--collars", action="store_true", help="send entries as limit orders at a price collar")
+    parser.add_argument("--others", action="store_true", help="the owner uses the account, the venue changes rules")
     options = parser.parse_args()
     logging.disable(logging.WARNING)
     counts: Counter[str] = Counter()
     longest: dict[str, float] = {}
     failed, started = 0, time.process_time()
     for seed in range(options.first, options.first + options.seeds):
-        session = Session(seed, exits=options.exits, collars=options.collars)
+        session = Session(seed, exits=options.exits, collars=options.collars, others=options.others)
         try:
             session.run()
         except AssertionError as error:

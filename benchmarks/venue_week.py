@@ -120,7 +120,7 @@ class Week:
         adapter = BinanceVenue if self.market.kind == "spot" else BinanceFuturesVenue
         keys, account = Credentials(dialect.key, dialect.secret), book.accounts[self.exchange]
         with serve(dialect.answer) as url, closing(adapter(account, book.instruments, keys, url, self.clock)) as venue:
-            venue.prepare()
+            venue.prepare(venue.instruments[0])
             for second in range(0, hours * 3600, STEP_S):
                 self.now = START + second * NS_PER_S
                 if second % RESTART_S == 0:

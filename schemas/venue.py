@@ -6,6 +6,7 @@ venue's clock. These records are not events: the executor decides which events f
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from decimal import Decimal
 from typing import Literal
 
@@ -35,8 +36,24 @@ class Market(Record, frozen=True, kw_only=True):
     has_stops: bool = True
     has_oco: bool = False
     has_reduce_only: bool = False
+    status: Literal["trading", "suspended", "delisted"] = "trading"
+    """A suspended market may still take cancels and closing orders. Nothing can be asked about a delisted one."""
     in_flight_s: int = 70
     """Time after which a request that was sent can no longer take effect, and an order that exists is visible."""
+
+    def objection(self, placements: Sequence[Placement]) -> str:
+        """Return why an order, or the two of an OCO pair, cannot be sent as they are; empty if they can."""
+        for placement in placements:
+            if placement.quantity % self.lot_size:
+                return f"the quantity {placement.quantity:f} is not a multiple of the lot size {self.lot_size:f}"
+            for price in (placement.limit_price, placement.trigger_price):
+                if price and price % self.tick_size:
+                    return f"the price {price:f} is not a multiple of the tick size {self.tick_size:f}"
+            if (placement.trigger_price and not self.has_stops) or (len(placements) > 1 and not self.has_oco):
+                return f"{self.instrument} does not take this type of order"
+            if (placement.quantity, placement.side) != (placements[0].quantity, placements[0].side):
+                return "the orders of an OCO pair must have the same side and quantity"
+        return ""
 
 
 class Placement(Record, frozen=True, kw_only=True):

@@ -35,7 +35,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import Booking, OrderFilled, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 
 
 class Breakers(Board):
@@ -107,6 +107,7 @@ class Breakers(Board):
             ConsensusFailed: self.on_consensus_failed,
             BookResumed: self.on_book_resumed,
             DifferenceFound: self.on_difference_found,
+            OtherHoldingChanged: self.on_other_holding_changed,
             RuleFailed: self.on_rule_failed,
             BacklogFound: self.on_backlog_found,
         }
@@ -225,9 +226,25 @@ class Breakers(Board):
         ]
 
     def on_difference_found(self, event: DifferenceFound) -> list[Event]:
-        """Block new positions until an operator resumes the book."""
-        text = f"{event.key}: {event.text}. {event.advice} Nothing is opened until an operator resumes the book."
-        return self._halt(event, "invariant", text)
+        """Raise an alert. If the difference halts the book, block new positions until an operator resumes it."""
+        text = f"{event.key}: {event.text}. {event.advice}"
+        if event.halts:
+            return self._halt(event, "invariant", f"{text} Nothing is opened until an operator resumes the book.")
+        is_at_risk = (
+            event.about == "market" and event.key in self.index_of and self._orders.most(self.index_of[event.key])
+        )
+        return [self.emit(AlertRaised, event, event.key, severity="critical" if is_at_risk else "warning", text=text)]
+
+    def on_other_holding_changed(self, event: OtherHoldingChanged) -> list[Event]:
+        """Warn of a trade against the book's position, since whoever made it may have meant to close that."""
+        held = self._portfolio.quantity(self.index_of[event.key]) if event.key in self.index_of else ZERO
+        if event.reason != "trade" or not held or (held > ZERO) == (event.quantity > ZERO):
+            return []
+        text = (
+            f"{event.key}: someone else has traded {event.quantity}. That counts as the owner's, and the book still"
+            f" holds {held}; if it was meant to close the position, run `quorum control write-off`"
+        )
+        return [self.emit(AlertRaised, event, event.key, severity="warning", text=text)]
 
     def on_rule_failed(self, event: RuleFailed) -> list[Event]:
         """Block new positions until an operator resumes the book."""
@@ -250,6 +267,10 @@ class Breakers(Board):
     def on_forgotten_fill(self, event: Booking) -> list[Event]:
         """Block new positions after a fill that may have been booked long ago, until an operator resumes the book."""
         return self._unbooked(event, "that is older than all fills that the book remembers; compare the position")
+
+    def on_owners_fill(self, event: OrderFilled) -> list[Event]:
+        """Block new positions after someone else's trade that does more than close the book's position."""
+        return self._unbooked(event, "the book owns only what it has traded itself; compare the position")
 
     def _unbooked(self, event: Booking, reason: str) -> list[Event]:
         if isinstance(event, OrderFilled):

@@ -1,7 +1,8 @@
 """The executor's step: `step(state, input) -> state, events, commands`.
 
     a request  is noted                                                       ledger.py
-    an answer  becomes events                                                 reports.py, trades.py, reconcile.py
+    an answer  becomes events                                                 reports.py, trades.py, reconcile.py,
+                                                                              markets.py
     a tick     compares what should be at the venue with what is,             protection.py, entries.py
                and gives the one most urgent command
 
@@ -15,13 +16,26 @@ from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
 from quorum.agents.agent import NEVER
-from quorum.agents.executor import entries, ledger, protection, reconcile, reports, trades
+from quorum.agents.executor import entries, ledger, markets, protection, reconcile, reports, trades
 from quorum.agents.executor import messages as m
-from quorum.agents.executor.state import OVERLAP_NS, POLL_NS, SEND_WITHIN_NS, Backoff, Line, Order, Placed, State
+from quorum.agents.executor.state import (
+    MAX_FAILURES,
+    OVERLAP_NS,
+    POLL_NS,
+    RECONCILE_NS,
+    SEND_WITHIN_NS,
+    Backoff,
+    Line,
+    Order,
+    Placed,
+    State,
+    sealed,
+)
 from quorum.agents.executor.wishes import Draft, Rank, Wish
-from quorum.agents.rules.money import CONTEXT, plain
+from quorum.agents.rules.money import CONTEXT, ZERO, plain
 from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.venue import Market, Quote, Refusal
@@ -31,9 +45,16 @@ PAUSES_S = (0.25, 0.5, 1, 2, 4)
 broken endpoint does not starve the others. Longer pauses would leave a position without its stop after an outage."""
 
 
-def restore(book: str, account: Account, markets: Iterable[Market], history: Iterable[Event]) -> State:
-    """Build the state from a book's `orders` and `fills`. `markets` are the instruments that may be traded."""
-    state = State(book, account, {market.instrument: Line(market) for market in markets})
+def restore(
+    book: str, account: Account, instruments: Iterable[Instrument], listed: Iterable[Market], history: Iterable[Event]
+) -> State:
+    """Build the state from a book's `orders` and `fills`. `listed` lacks the delisted instruments."""
+    known = {market.instrument: market for market in listed}
+    lines = {
+        each.id: Line(known.get(each.id) or markets.delisted(each), other=account.other_holdings.get(each.id, ZERO))
+        for each in instruments
+    }
+    state = State(book, account, lines)
     applied: set[tuple[type[Event], str]] = set()
     with localcontext(CONTEXT):
         for event in history:
@@ -57,6 +78,8 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
         elif isinstance(given, m.Answer):
             state.now, state.turn = given.now, state.turn + 1
             _on_answer(state, given)
+        elif isinstance(given, m.Kill):
+            state.killed_at = max(state.killed_at, given.at)
         else:
             ledger.take(state, given)
     events, state.outbox = state.outbox, []
@@ -67,21 +90,27 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
 
 
 def _on_tick(state: State) -> list[m.Command]:
+    if not state.started_at:
+        state.started_at = state.markets_read_at = state.now
     ledger.turn_day(state, state.now)
     if not state.round and state.now >= state.reconcile_at:
         state.round = reconcile.reads(state)
     wishes = [Wish(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
+    wishes.append(markets.wish(state))
     for order in list(state.strays.values()):
         ledger.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
     for line in state.lines.values():
-        if (line.orders or line.live) and not state.is_read_only:
+        if line.unbooked:  # a trade may have waited long enough
+            trades.book_trades(state, line)
+        if (line.orders or line.live or line.releases) and not state.is_read_only:
             _settle(state, line)
             wishes += _changes(state, line)
-        wishes += _questions(state, line)
+        if line.is_listed:
+            wishes += _questions(state, line)
     ready = [wish for wish in wishes if _is_ready(state, wish)]
     if not ready or state.now < state.pause.until:
         return []
-    what = min(ready, key=lambda wish: (wish.rank, wish.due)).what
+    what = min(ready, key=lambda wish: _urgency(state, wish)).what
     if isinstance(what, list):
         return [_place(state, what)]
     return [_cancel(state, what) if isinstance(what, Placed) else what]
@@ -89,6 +118,11 @@ def _on_tick(state: State) -> list[m.Command]:
 
 def _settle(state: State, line: Line) -> None:
     """Write what follows from the state and the time. No order ends while one of its placements may still trade."""
+    if line.releases:
+        markets.release(state, line)
+        return
+    protection.keep_stops(line)
+    protection.obey_kill(state, line)
     for order in list(line.orders.values()):
         if _is_over(state, order) and not line.placed(order):
             ledger.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
@@ -102,8 +136,10 @@ def _is_over(state: State, order: Order) -> bool:
 
 def _changes(state: State, line: Line) -> list[Wish]:
     """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
-    if not line.opened_at:
+    if not (line.opened_at and line.is_listed):
         return []
+    if line.releases:
+        return [Wish(Rank.CANCEL, placed) for placed in line.live.values()]
     wishes = [Wish(Rank.CANCEL, p) for p in line.live.values() if p.status == "canceling" or _is_over(state, p.order)]
     wishes += protection.wishes(state, line)
     if all(wish.rank is Rank.POLL for wish in wishes):
@@ -117,8 +153,12 @@ def _questions(state: State, line: Line) -> Iterator[Wish]:
             yield Wish(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
     for placed in trades.to_identify(state, line):
         yield Wish(Rank.CLARIFY, m.Find(placed.placement))
-    if (line.live or line.forgotten) and state.orders_at <= state.now:
-        yield Wish(Rank.POLL, m.ReadOrders(), state.orders_at)
+    for venue_order in trades.to_attribute(state, line):
+        yield Wish(Rank.CLARIFY, m.Identify(line.market.instrument, venue_order))
+    for count in trades.to_count(state, line):
+        yield Wish(Rank.CLARIFY, count)
+    if (line.live or line.forgotten) and line.orders_at <= state.now:
+        yield Wish(Rank.POLL, m.ReadOrders(line.market.instrument), line.orders_at)
     if line.opened_at and line.trades_at <= state.now and (line.is_stale or line.live or line.position):
         read = m.ReadTrades(line.market.instrument, line.trades_until - OVERLAP_NS)
         yield Wish(Rank.POLL if line.is_steady else Rank.CLARIFY, read, line.trades_at)
@@ -128,14 +168,24 @@ def _is_ready(state: State, wish: Wish) -> bool:
     what = wish.what
     if isinstance(what, Placed):  # one that is unconfirmed is looked up first: a cancel could overtake it
         return what.status in ("open", "canceling") and what.cancel_at <= state.now
+    return max(wish.due, _backoff(state, wish).until) <= state.now
+
+
+def _urgency(state: State, wish: Wish) -> tuple[Rank, int]:
+    """Return the key by which the lowest wish wins. Calls that keep failing take turns after all the others."""
+    backoff = _backoff(state, wish)
+    return (wish.rank, wish.due) if backoff.failures < MAX_FAILURES else (Rank.RETRY, backoff.until)
+
+
+def _backoff(state: State, wish: Wish) -> Backoff:
+    what = m.Cancel(wish.what.placement, "") if isinstance(wish.what, Placed) else wish.what
     endpoint = (m.Place, what[0].order.request.id) if isinstance(what, list) else _endpoint(state, what)
-    backoff = state.backoffs.get(endpoint)
-    return max(wish.due, backoff.until if backoff else 0) <= state.now
+    return state.backoffs.get(endpoint) or Backoff()
 
 
 def _place(state: State, drafts: list[Draft]) -> m.Place:
     """Record placements, each under a client order id that has never been used."""
-    names = [derived_id(draft.order.request.id, "placement", draft.order.placements) for draft in drafts]
+    names = [sealed(state.book, derived_id(d.order.request.id, "placement", d.order.placements)) for d in drafts]
     line = state.lines[drafts[0].order.request.instrument]
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
         request = draft.order.request
@@ -177,30 +227,41 @@ def _on_answer(state: State, answer: m.Answer) -> None:
     if isinstance(command, m.Cancel):  # repeated until a lookup shows the end, whatever the venue has answered
         placed = state.lines[command.placement.instrument].live[command.placement.id]
         placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
+    is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
     if isinstance(result, m.Failure):
+        if isinstance(command, m.Place | m.ReadQuote):
+            state.recheck_markets(RECONCILE_NS)
+        if is_of_round:
+            reconcile.on_failure(state)
         return
-    if state.round and _endpoint(state, state.round[0]) == _endpoint(state, command):
-        del state.round[0]
     _learn(state, answer)
+    if is_of_round:
+        reconcile.on_read(state, result)
     for line in state.lines.values():
         trades.book_trades(state, line)
 
 
-def _learn(state: State, answer: m.Answer) -> None:
+def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per command
     result = answer.result
     match answer.command:
         case m.Place(placements):
             reports.on_placed(state, placements, result)
         case m.Find(placement):
             reports.on_found(state, placement, result)
-        case m.ReadOrders():
-            reports.on_open_orders(state, result)
+        case m.Identify(instrument, venue_order):
+            line = state.lines[instrument]
+            line.client_ids[venue_order], line.attributed_at = result, state.now
+        case m.ReadMarkets():
+            markets.on_markets(state, result)
+        case m.ReadOrders(instrument):
+            reports.on_open_orders(state, state.lines[instrument], result)
         case m.ReadTrades(instrument):
             trades.on_trades(state, state.lines[instrument], result)
         case m.ReadFunding(instrument):
             trades.on_funding(state, state.lines[instrument], result)
         case m.ReadHoldings():
-            reconcile.on_holdings(state, result)
+            for key, line in state.lines.items():
+                line.held, line.held_turn = result.positions.get(key, ZERO), state.turn
         case m.ReadQuote(instrument):
             line = state.lines[instrument]
             line.quote, line.quoted_at, line.last_price = result, state.now, result.bid
@@ -214,7 +275,10 @@ def _pace(state: State, command: m.Command, result: object) -> None:
         if isinstance(result, m.Failure) or result.kind in ("busy", "late"):
             state.backoffs = {key: each for key, each in state.backoffs.items() if each.until > now - OVERLAP_NS}
             asked_s = result.retry_after_s if isinstance(result, Refusal) else 0
-            for backoff, factor in ((state.pause, 1), (state.backoffs.setdefault(endpoint, Backoff()), 2)):
+            waits = [(state.backoffs.setdefault(endpoint, Backoff()), 2)]
+            if isinstance(result, Refusal) or not state.is_known_to_fail(command):
+                waits.append((state.pause, 1))
+            for backoff, factor in waits:
                 wait_s = max(factor * PAUSES_S[min(backoff.failures, len(PAUSES_S) - 1)], asked_s)
                 backoff.failures, backoff.until = backoff.failures + 1, now + int(wait_s * NS_PER_S)
             return
@@ -229,4 +293,4 @@ def _endpoint(state: State, command: m.Command) -> tuple[type, str]:
         return m.Place, state.lines[first.instrument].live[first.id].order.request.id
     if isinstance(command, m.Find | m.Cancel):
         return type(command), command.placement.id
-    return type(command), getattr(command, "instrument", "")
+    return type(command), m.instrument_of(command)

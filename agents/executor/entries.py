@@ -7,8 +7,8 @@ from decimal import Decimal
 
 from quorum.agents.executor.ledger import end
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.protection import has_passed
-from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, Line, Order, State
+from quorum.agents.executor.protection import KEPT, has_passed
+from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, WATCH_NS, Backoff, Line, Order, State
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent, total
 from quorum.agents.rules.order import SIGN
@@ -18,9 +18,8 @@ MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
 COLLAR = Decimal("1.01")
 """A market buy with a `max_notional` pays at most this multiple of the ask. Venues refuse limits that are far away."""
-KEPT = Decimal("0.98")
-"""Share of a spot entry that is taken to be left at its stop, after fees and slippage."""
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
+AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
 
 
 def settle(state: State, line: Line) -> None:
@@ -31,6 +30,8 @@ def settle(state: State, line: Line) -> None:
         for other in line.orders.values():
             if other.is_triggered and other.lot == order.lot:
                 order.cancel_reason = order.cancel_reason or f"its {other.role} has triggered"
+        if _is_against_owner(line, order) and line.placed(order):
+            order.cancel_reason = order.cancel_reason or AGAINST_OWNER
         if line.placed(order):
             continue
         if order.is_accepted:
@@ -47,8 +48,12 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     if order is None or _must_wait(state, line, order):
         return
     request = order.request
+    if line.market.kind != "spot" and state.now - line.traded_at > WATCH_NS:  # the owner may have a position by now
+        line.doubt()
+        return
     for key, other in state.lines.items():
-        if other.position and state.now - other.quoted_at > 2 * POLL_NS:  # its loss counts towards the day's
+        has_price = other.is_listed and state.backoffs.get((ReadQuote, key), Backoff()).failures < MAX_FAILURES
+        if other.position and has_price and state.now - other.quoted_at > 2 * POLL_NS:  # for the day's loss
             yield Wish(Rank.ENTER, ReadQuote(key), order.arrival)
             return
     price = line.price(request.side, state.now)
@@ -82,15 +87,23 @@ def _draft(line: Line, order: Order, quantity: Decimal, price: Decimal, held: De
 
 def _must_wait(state: State, line: Line, order: Order) -> bool:
     """Return whether something is unclear, or an earlier exit must free the position or the cash first."""
-    if state.differences or state.foreign_orders or state.now - state.reconciled_at > MAX_UNRECONCILED_NS:
+    if any(each.halts for each in state.differences) or state.now - state.reconciled_at > MAX_UNRECONCILED_NS:
         return True
-    return not line.is_steady or any(
-        other.role == "exit"
-        and other.arrival < order.arrival
-        and (each is line or state.now - other.request.observed_at < POLL_NS)
-        for each in state.lines.values()
-        for other in each.orders.values()
+    return (
+        not (line.is_steady and line.is_reachable)
+        or bool(line.forgotten)
+        or any(
+            other.role == "exit"
+            and other.arrival < order.arrival
+            and (each is line or state.now - other.request.observed_at < POLL_NS)
+            for each in state.lines.values()
+            for other in each.orders.values()
+        )
     )
+
+
+def _is_against_owner(line: Line, entry: Order) -> bool:
+    return line.market.kind != "spot" and line.other * SIGN[entry.request.side] < ZERO
 
 
 def _is_stopped_out(state: State, line: Line, entry: Order) -> bool:
@@ -119,10 +132,8 @@ def _stops(line: Line, entry: Order) -> list[Order]:
 def _objection(state: State, line: Line, order: Order) -> str:
     """Return why an entry is ruled out at any price, or an empty string."""
     request, market = order.request, line.market
-    if state.entry_ban:
-        return state.entry_ban
-    if found := next((each for each, count in state.differences.items() if count > 1), None):
-        return f"book and venue differ: {found.text}"
+    if ban := state.entry_ban or _ban(state, line, order):
+        return ban
     if market.kind == "spot" and request.side == "sell":
         return "a spot account cannot sell short"
     if floor_to_step(request.quantity, market.lot_size) != request.quantity:
@@ -130,6 +141,16 @@ def _objection(state: State, line: Line, order: Order) -> str:
     if request.limit_price and floor_to_step(request.limit_price, market.tick_size) != request.limit_price:
         return f"the limit is not a multiple of the venue's tick size {plain(market.tick_size)}"
     return ""
+
+
+def _ban(state: State, line: Line, order: Order) -> str:
+    """Return why the venue or the account's owner leaves no room for an entry, or an empty string."""
+    if line.market.status != "trading":
+        return f"the venue has {line.market.status} the instrument"
+    for found in state.lasting:
+        if found.halts or found.instrument == line.market.instrument:
+            return f"book and venue differ: {found.text}"
+    return AGAINST_OWNER if _is_against_owner(line, order) else line.entry_ban
 
 
 def _breach(state: State, line: Line, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> str:

@@ -16,6 +16,7 @@ from quorum.agents.rules.money import ZERO, plain, total
 from quorum.agents.rules.order import PROTECTIVE, SIGN
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.execution import (
+    EXTERNAL,
     CancelRequested,
     FundingPaid,
     OrderAccepted,
@@ -26,8 +27,15 @@ from quorum.schemas.events.execution import (
     OrderRole,
     OrderType,
     PositionAdjusted,
+    ReleaseRequested,
 )
-from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, PlacementChanged, PlacementStarted
+from quorum.schemas.events.placements import (
+    AccountReconciled,
+    DifferenceFound,
+    OtherHoldingChanged,
+    PlacementChanged,
+    PlacementStarted,
+)
 from quorum.schemas.fields import as_name
 from quorum.schemas.venue import Placement
 
@@ -85,9 +93,18 @@ def signal(state: State, placed: Placed, what: Signal, venue_order: str = "", re
 
 
 def report(state: State, found: Difference) -> None:
-    """Emit a difference, which halts the book."""
+    """Emit a difference, for the desk to raise an alert."""
     name, text = derived_id(f"{found.instrument}/{found.text}", state.book, state.now), as_name(found.text)
-    write(state, DifferenceFound, name, found.instrument, about=found.kind, text=text, advice=found.advice)
+    write(
+        state,
+        DifferenceFound,
+        name,
+        found.instrument,
+        about=found.kind,
+        text=text,
+        advice=found.advice,
+        halts=found.halts,
+    )
 
 
 # Applying
@@ -105,11 +122,15 @@ def take(state: State, request: Request) -> None:
     state.seen[request.id] = request.seq
     if len(state.seen) > MAX_SEEN:
         state.forgotten_seq = max(state.forgotten_seq, state.seen.pop(next(iter(state.seen))))
+    if isinstance(request, ReleaseRequested):
+        if line:
+            line.releases[request.id] = request
+        return
     state.arrivals += 1
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if line:
         line.orders[request.id] = order
-        if order.role == "exit" and not line.market.has_reduce_only:
+        if order.role == "exit" and not line.has_reduce_only:
             line.doubt()
     elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.lines):
         state.strays[request.id] = order
@@ -142,12 +163,17 @@ def _apply_to_line(state: State, line: Line, event: Event) -> None:
             _fill(state, line, event)
         case PositionAdjusted():
             _adjust(state, line, event)
+        case OtherHoldingChanged():
+            line.booked[event.id] = event.occurred_at
+            line.other += event.quantity
+            state.balance = None if event.reason == "trade" else state.balance
         case FundingPaid():
             line.booked[event.id] = event.occurred_at
             line.funding_until = max(line.funding_until, event.occurred_at)
             _pay(state, event.amount, event.amount)
         case AccountReconciled():
             _agree(state, line, event)
+    _note_share(line, event.occurred_at)
 
 
 def turn_day(state: State, now: int) -> None:
@@ -167,6 +193,16 @@ def _agree(state: State, line: Line, event: AccountReconciled) -> None:
     line.trades_until, line.funding_until = max(line.trades_until, at), max(line.funding_until, at)
     if event.balance is not None:
         state.balance = event.balance - margined_cost(state)
+    if event.other_holding is not None:
+        line.other = event.other_holding
+
+
+def _note_share(line: Line, at: int) -> None:
+    if line.market.kind == "perpetual":
+        held = line.position + line.other
+        share = line.position / held if line.other and held else Decimal(1)
+        if share != (line.shares[-1][1] if line.shares else 1):
+            line.shares.append((at, share))
 
 
 def _close(line: Line, order_id: str) -> None:
@@ -214,6 +250,8 @@ def _change(line: Line, event: PlacementChanged) -> None:
 
 
 def _fill(state: State, line: Line, event: OrderFilled) -> None:
+    if not (event.cause or event.order in line.orders or event.order.startswith(EXTERNAL)):
+        return  # no executor writes this
     line.booked[event.id], line.last_price = event.occurred_at, event.price
     if not any(placed.reported > placed.booked for placed in line.live.values() if placed.placement.id != event.cause):
         line.trades_until = max(line.trades_until, event.occurred_at)
@@ -236,6 +274,10 @@ def _adjust(state: State, line: Line, event: PositionAdjusted) -> None:
     line.booked[event.id] = event.occurred_at
     if event.reason == "dust":
         line.dust -= event.quantity
+    if event.reason != "fee":
+        line.other -= event.quantity
+    if line.releases.pop(event.order, None):  # whatever these placements still do is the owner's
+        line.live, line.past, line.shortfall = {}, {}, ZERO
     order = line.orders.get(event.order)
     _trade(state, line, event.quantity, event.price, order.lot if order else event.order)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.execution import CancelRequested, OrderRequested, ReleaseRequested
 from quorum.schemas.venue import Placement
 
 
@@ -29,6 +29,17 @@ class Find(Struct, frozen=True):
     placement: Placement
 
 
+class Identify(Struct, frozen=True):
+    """Read the client id of an order that has traded."""
+
+    instrument: str
+    venue_order: str
+
+
+class ReadMarkets(Struct, frozen=True):
+    """Read the rules of all instruments."""
+
+
 class ReadQuote(Struct, frozen=True):
     """Read the best bid and ask."""
 
@@ -37,6 +48,8 @@ class ReadQuote(Struct, frozen=True):
 
 class ReadOrders(Struct, frozen=True):
     """List the open orders."""
+
+    instrument: str
 
 
 class ReadTrades(Struct, frozen=True):
@@ -57,13 +70,27 @@ class ReadHoldings(Struct, frozen=True):
     """Read balances and positions."""
 
 
-Command = Place | Cancel | Find | ReadQuote | ReadOrders | ReadTrades | ReadFunding | ReadHoldings
+Command = (
+    Place | Cancel | Find | Identify | ReadMarkets | ReadQuote | ReadOrders | ReadTrades | ReadFunding | ReadHoldings
+)
+
+
+def instrument_of(command: Command) -> str:
+    """Return the instrument that a command is about, or an empty string if it is about the account."""
+    about = command.placements[0] if isinstance(command, Place) else getattr(command, "placement", command)
+    return getattr(about, "instrument", "")
 
 
 class Tick(Struct, frozen=True):
     """The time, in ns. The driver is ready for the next command."""
 
     now: int
+
+
+class Kill(Struct, frozen=True):
+    """An operator pulled the kill switch at this time, whether or not the desk has heard of it."""
+
+    at: int
 
 
 class Failure(Struct, frozen=True):
@@ -78,5 +105,5 @@ class Answer(Struct, frozen=True):
     result: Any
 
 
-Request = OrderRequested | CancelRequested
-Input = Request | Tick | Answer
+Request = OrderRequested | CancelRequested | ReleaseRequested
+Input = Request | Kill | Tick | Answer

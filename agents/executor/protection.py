@@ -12,7 +12,17 @@ from typing import NamedTuple
 
 from quorum.agents.executor.ledger import accept, end, report, write
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, WATCH_NS, Difference, Line, Order, Placed, State
+from quorum.agents.executor.state import (
+    CLOSE_BY_HAND,
+    MAX_FAILURES,
+    POLL_NS,
+    WATCH_NS,
+    Difference,
+    Line,
+    Order,
+    Placed,
+    State,
+)
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick, total
 from quorum.agents.rules.order import NOT_RESTING, PROTECTIVE, SIGN, TOO_SMALL_ALONE
@@ -22,6 +32,8 @@ from quorum.schemas.events.execution import OrderCanceled, OrderRejected, Positi
 MAX_SLICES = 3
 """Number of orders at the venue that make up one stop while its entry is filling; one more may follow at its end.
 Binance allows five stop orders per spot market."""
+KEPT = Decimal("0.98")
+"""Share of a spot entry that is taken to be left at its stop, after fees and slippage."""
 MIN_GROWTH = Decimal("0.1")
 """A resting stop is taken down only for one that is larger by this share, since nothing protects it in between."""
 
@@ -63,6 +75,41 @@ def _direction(order: Order) -> int:
 # What follows without asking the venue
 
 
+def keep_stops(line: Line) -> None:
+    """Hold back the cancel of a stop while its entry's position is open and has no other stop.
+
+    The desk cancels a stop only once it has booked the position as closed, so it has believed a false fill.
+    """
+    stops = [order for order in line.orders.values() if order.role == "stop"]
+    for stop in stops:
+        if reason := stop.cancel_reason or stop.refused_cancel:
+            lot = line.lots.get(stop.lot)
+            is_open = lot and lot.quantity and line.closable(stop.request.side)
+            has_heir = any(other.lot == stop.lot and other is not stop and other.is_wanted for other in stops)
+            stop.cancel_reason, stop.refused_cancel = ("", reason) if is_open and not has_heir else (reason, "")
+
+
+def obey_kill(state: State, line: Line) -> None:
+    """Do what a desk has left undone after a kill: withdraw the entries from before it, and trigger their stops.
+
+    A position without a stop or a target stays open, since no approved order could close it.
+    """
+    if state.now < state.killed_at + POLL_NS or any(order.role == "exit" for order in line.orders.values()):
+        return
+    for order in line.orders.values():
+        if order.role == "entry" and order.request.observed_at <= state.killed_at:
+            order.cancel_reason = order.cancel_reason or "kill switch"
+    for order, _, _ in sorted(covers(line), key=lambda cover: cover.order.role != "stop"):
+        is_closing = any(other.is_triggered and other.lot == order.lot for other in line.orders.values())
+        if order.request.observed_at <= state.killed_at and not is_closing:
+            _trigger(line, order)
+
+
+def _trigger(line: Line, order: Order) -> None:
+    order.is_triggered, order.failures, order.retry_at = True, 0, 0
+    line.doubt()
+
+
 def settle(state: State, line: Line) -> None:
     """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
     _reject_moves(state, line)
@@ -99,7 +146,7 @@ def _awaits_venue(line: Line, cover: Cover) -> bool:
 def _stands_in(line: Line, old: Order, cover: Cover) -> bool:
     """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
     is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(line, cover)
-    return is_replaced and (line.market.has_reduce_only or not line.may_close)
+    return is_replaced and (line.has_reduce_only or not line.may_close)
 
 
 def _watch(state: State, line: Line, cover: Cover) -> None:
@@ -122,8 +169,7 @@ def _watch(state: State, line: Line, cover: Cover) -> None:
     elif price is not None:
         order.passed_at = 0
     if is_due:
-        order.is_triggered, order.failures, order.retry_at = True, 0, 0
-        line.doubt()
+        _trigger(line, order)
 
 
 def _settle_small_lots(state: State, line: Line, active: list[Cover]) -> None:
@@ -140,15 +186,14 @@ def _settle_small_lots(state: State, line: Line, active: list[Cover]) -> None:
         return
     if _tradable(line, held):
         end(state, order, OrderCanceled, TOO_SMALL_ALONE)
-    elif line.market.kind == "spot":
+    elif _is_dust(line, held):
         if not line.live:  # an entry may still make the position sellable
             _write_off(state, line, order, held)
     elif not any(each.is_reported for each in due):
         order.is_reported = True
-        least = plain(line.market.min_quantity)
+        least = plain(line.market.min_quantity or line.market.min_notional)
         text = f"the position of {plain(held)} has reached its {order.role}, but the venue's minimum order is {least}"
-        advice = "Close it at the venue now, if need be after adding to it; the book records those trades."
-        report(state, Difference("stop", line.market.instrument, text, advice))
+        report(state, Difference("stop", line.market.instrument, text, CLOSE_BY_HAND))
 
 
 def _settle_exit(state: State, line: Line, order: Order) -> None:
@@ -157,7 +202,11 @@ def _settle_exit(state: State, line: Line, order: Order) -> None:
         end(state, order, OrderRejected, "an exit must be a market order")
     elif order.failures >= MAX_FAILURES:
         end(state, order, OrderRejected, order.last_reason)
-    elif line.is_steady and not _awaits_entry(line, order) and not _tradable(line, min(held, order.left)):
+    elif (
+        (line.is_steady or not (line.position or line.is_listed))
+        and not _awaits_entry(line, order)
+        and not _tradable(line, min(held, order.left))
+    ):
         if _is_dust(line, held):
             if any(placed.order.role != "entry" for placed in line.live.values()):
                 return
@@ -172,7 +221,11 @@ def _is_closing(line: Line) -> bool:
 
 
 def _is_dust(line: Line, quantity: Decimal) -> bool:
-    return bool(quantity) and line.market.kind == "spot" and line.is_steady and not _tradable(line, quantity)
+    """Return whether coins are a remainder that cannot be sold. A whole entry below a new minimum is not."""
+    if not (quantity and line.market.kind == "spot" and line.is_steady) or _tradable(line, quantity):
+        return False
+    entries = (each for each in line.past.values() if each.order.role == "entry" and each.order.lot in line.lots)
+    return all(quantity < each.placement.quantity * KEPT for each in entries)
 
 
 def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> None:
@@ -185,7 +238,7 @@ def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> Non
 def _tradable(line: Line, quantity: Decimal, price: Decimal | None = None) -> Decimal:
     """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
     market = line.market
-    quantity = floor_to_step(quantity, market.lot_size)
+    quantity = floor_to_step(min(quantity, market.max_quantity or quantity), market.lot_size)
     if price is None:  # one absurd quote must not turn a position into dust
         price = max(line.last_price, line.cost / line.position / 2 if line.position else ZERO)
     is_cheap = market.kind == "spot" and quantity * price < market.min_notional
@@ -245,6 +298,7 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
         if order.role == "exit" and order.is_wanted and not _awaits_entry(line, order):
             wanted.append((order, min(order.left, line.closable(order.request.side))))  # noqa: PERF401
     ready = [(order, _tradable(line, size)) for order, size in wanted if size and order.retry_at <= state.now]
+    ready = [(order, size) for order, size in ready if size or _is_dust(line, line.closable(order.request.side))]
     return min(ready, key=lambda pair: not pair[1]) if ready else (None, ZERO)
 
 
@@ -252,13 +306,13 @@ def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
     """Return whether a stop or target must leave the venue before `closer` is sent."""
     if closer is None:
         return False
-    return not line.market.has_reduce_only if closer.role == "exit" else closer.lot == resting.lot
+    return not line.has_reduce_only if closer.role == "exit" else closer.lot == resting.lot
 
 
 def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
     closes_all = quantity == line.closable(side) and all(p.order.role != "entry" for p in line.live.values())
-    if line.market.has_reduce_only and closes_all:  # whichever comes second finds nothing
+    if line.has_reduce_only and closes_all:  # whichever comes second finds nothing
         return not any(placed.reported > placed.booked for placed in line.live.values() if placed.order is closer)
     if any(p.order.role in PROTECTIVE and _displaces(line, closer, p.order) for p in line.live.values()):
         return False
@@ -267,7 +321,7 @@ def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
 
 def _free(line: Line, side: Side) -> Decimal:
     """Return the quantity that another order may close. The two legs of an OCO order count once."""
-    if line.market.has_reduce_only:
+    if line.has_reduce_only:
         return line.closable(side)
     closing = (p for p in line.live.values() if p.order.role != "entry" and p.placement.side == side)
     return line.closable(side) - total(p.left for p in closing if not _is_second_leg(line, p))
@@ -284,16 +338,18 @@ def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
         placed
         for placed in line.live.values()
         if placed.order.role in PROTECTIVE and placed.order.lot == stop.lot and not _is_second_leg(line, placed)
-        if placed.order is stop or not (stop.request.replaces and line.market.has_reduce_only)
+        if placed.order is stop or not (stop.request.replaces and line.has_reduce_only)
     ]
-    lacking = floor_to_step(cover.quantity, line.market.lot_size) - total(placed.left for placed in slices)
-    if not lacking:
-        return
+    lacking = cover.quantity - total(placed.left for placed in slices)
+    if lacking >= ZERO and not (lacking := floor_to_step(lacking, line.market.lot_size)):
+        return  # a stop in an older, finer lot size stays
+    lacking = min(lacking, line.market.max_quantity or lacking)
     most = MAX_SLICES if stop.lot in line.orders else MAX_SLICES + 1
     if lacking < ZERO or len(slices) >= most or not _tradable(line, lacking, cover.trigger):
         if slices and all(placed.is_steady for placed in slices):
             smallest = min(slices, key=lambda placed: placed.left)
-            if lacking < ZERO or lacking >= smallest.left * MIN_GROWTH:
+            grown = _tradable(line, smallest.left + max(lacking, ZERO), cover.trigger)
+            if lacking < ZERO or grown >= smallest.left * (1 + MIN_GROWTH):
                 yield Wish(Rank.CANCEL, smallest)
     elif lacking <= _free(line, stop.request.side):
         drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]

@@ -2,6 +2,8 @@
 
 These reads are not one snapshot, so a trade between two of them looks like a difference. A difference counts once two
 rounds in a row have found it with the same figures. It is reported, and never corrected by a made-up fill.
+
+The account may hold more than the book. The rest is its owner's, who may change it while the book's part is covered.
 """
 
 from __future__ import annotations
@@ -10,8 +12,10 @@ from collections.abc import Iterator
 from decimal import Decimal
 
 from quorum.agents.executor.ledger import margined_cost, report, write
-from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades
+from quorum.agents.executor.markets import trouble
+from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
 from quorum.agents.executor.state import (
+    CLOSE_BY_HAND,
     MAX_FAILURES,
     MAX_UNPLACED,
     OVERLAP_NS,
@@ -21,10 +25,11 @@ from quorum.agents.executor.state import (
     Difference,
     Line,
     State,
+    covered,
 )
 from quorum.agents.rules.money import ZERO, floor_to_step, plain, total
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
-from quorum.schemas.events.placements import AccountReconciled
+from quorum.schemas.events.placements import AccountReconciled, OtherHoldingChanged
 from quorum.schemas.venue import Holdings
 
 BALANCE_TOLERANCE = Decimal("0.0001")
@@ -33,68 +38,128 @@ BALANCE_TOLERANCE = Decimal("0.0001")
 
 def reads(state: State) -> list[Command]:
     """Return the reads of one round."""
-    commands: list[Command] = [ReadOrders()]
+    commands: list[Command] = []
     for key, line in state.lines.items():
-        if line.opened_at:
+        if line.is_listed:
+            commands.append(ReadOrders(key))
+        if line.is_listed and line.opened_at:
             commands.append(ReadTrades(key, line.trades_until - OVERLAP_NS))
             if line.market.kind == "perpetual":
                 commands.append(ReadFunding(key, line.funding_until - OVERLAP_NS))
+    state.failed_reads, state.skipped = 0, set()
     return [*commands, ReadHoldings()]
 
 
-def on_holdings(state: State, holdings: Holdings) -> None:
-    """End a round: report what differs for the second time, and record where book and venue agree."""
-    found = list(state.foreign_orders)
-    for line in state.lines.values():
-        found += [*_stuck(state, line), *_position(state, line, holdings)]
-    balance = None if found else _comparable_balance(state, holdings)
+def on_read(state: State, result: object) -> None:
+    """Go on to the round's next read, or end the round."""
+    del state.round[:1]
+    state.failed_reads = 0
+    if isinstance(result, Holdings):
+        _compare(state, result)
+
+
+def on_failure(state: State) -> None:
+    """Skip a read that keeps failing, so that one instrument cannot hold up the others."""
+    state.failed_reads += 1
+    line = state.lines.get(instrument_of(state.round[0]))
+    if line and (line.failing_since or line.market.instrument in state.skipped or state.failed_reads >= MAX_FAILURES):
+        state.skipped.add(line.market.instrument)
+        on_read(state, None)
+
+
+def _compare(state: State, holdings: Holdings) -> None:
+    """Report what differs for the second time, and record where book and venue agree."""
+    found: list[Difference] = []
+    for key, line in state.lines.items():
+        if key in state.skipped and not line.failing_since:  # the venue answers, so it may have dropped the instrument
+            line.failing_since = state.now
+            state.recheck_markets()
+        elif key not in state.skipped:
+            line.failing_since = 0
+        found += trouble(state, line)
+        if line.is_listed:
+            found += [*_forgotten(line), *_stuck(state, line), *_position(state, line)]
+    is_halted = any(each.halts for each in found)
+    balance = None if is_halted else _comparable_balance(state, holdings)
     drift = None if balance is None else _drift(state, balance)
-    state.differences = {each: state.differences.get(each, 0) + 1 for each in ([drift] if drift else found)}
-    confirmed = [each for each, count in state.differences.items() if count == 2]  # noqa: PLR2004
-    for each in confirmed:
-        report(state, each)
-    if drift in confirmed:  # a deposit is reported once; the new balance is then the reference
-        state.differences, state.balance = {}, None
-    for key, line in () if state.differences else state.lines.items():
-        is_due = state.now - line.agreed_at >= NS_PER_DAY or (state.balance is None and balance is not None)
-        if is_due and _is_comparable(line):
-            name = derived_id(key, f"{state.book}/reconciled", state.now)
-            write(state, AccountReconciled, name, key, line.trades_until, balance=balance)
+    state.differences = {each: state.differences.get(each, 0) + 1 for each in (*found, drift) if each}
+    for each, rounds in state.differences.items():
+        if rounds == 2:  # noqa: PLR2004
+            report(state, each)
+    if drift in state.lasting:  # a deposit is reported once; the new balance is then the reference
+        del state.differences[drift]
+        state.balance, drift = None, None
+    for line in () if is_halted else state.lines.values():
+        _agree(state, line, None if drift else balance)
+    is_in_doubt = 1 in state.differences.values() or any(line.unexplained for line in state.lines.values())
     state.reconciled_at = state.now
-    state.reconcile_at = state.now + (POLL_NS if 1 in state.differences.values() else RECONCILE_NS)
-    if any(not (line.is_confirmed or line.may_close) for line in state.lines.values() if line.market.kind != "spot"):
+    state.reconcile_at = state.now + (POLL_NS if is_in_doubt or state.skipped else RECONCILE_NS)
+    derivatives = (line for line in state.lines.values() if line.market.kind != "spot" and line.is_reachable)
+    if any(not (line.is_confirmed or line.may_close) for line in derivatives):
         state.reconcile_at = state.now + WATCH_NS  # a stop may be waiting
 
 
+def _agree(state: State, line: Line, balance: Decimal | None) -> None:
+    """Record an agreement every day, and whenever it settles something that a restart must know."""
+    key, is_new_balance = line.market.instrument, state.balance is None and balance is not None
+    is_due = state.now - line.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(line)
+    if is_due and _is_comparable(line) and not line.unexplained:
+        name, other = derived_id(key, f"{state.book}/reconciled", state.now), plain(line.held - line.position)
+        write(state, AccountReconciled, name, key, line.trades_until, balance=balance, other_holding=other)
+
+
 def _is_comparable(line: Line) -> bool:
-    return line.is_steady or not line.opened_at
+    return line.is_reachable and (line.is_steady or not line.opened_at)
 
 
-def _position(state: State, line: Line, holdings: Holdings) -> Iterator[Difference]:
-    key = line.market.instrument
-    held = holdings.positions.get(key, ZERO) - state.account.other_holdings.get(key, ZERO)
-    line.is_confirmed |= (held - line.position) * line.position >= ZERO
-    if not _is_comparable(line):  # no news either way, so what has been reported stands
-        yield from (
-            d for d, count in state.differences.items() if (d.kind, d.instrument) == ("position", key) and count > 1
-        )
-        return
-    spare = line.dust + line.market.lot_size if line.market.kind == "spot" else ZERO
-    if held == line.position or line.position < held < line.position + spare:  # dust may stay or be swept
-        line.shortfall = ZERO
-        return
-    advice = (
-        "Look for a transfer in the venue's history and undo it, or correct `other_holdings` of the account."
-        " A manual trade does not help, because the book records it too."
-        if line.opened_at
-        else "Close it at the venue, or list it under `other_holdings` of the account."
-        " A book with paper fills needs a new name."
-    )
-    found = Difference("position", key, f"the book holds {plain(line.position)}, the venue {plain(held)}", advice)
-    if found in state.differences:
+def _has_lost_placement(line: Line) -> bool:
+    """Return whether an order may have traded unseen since book and venue agreed. Only brokers forget trades."""
+    lost = (each for each in line.past.values() if each.status == "lost" and each.changed_at > line.agreed_at)
+    return line.market.kind != "spot" and any(lost)
+
+
+def _position(state: State, line: Line) -> Iterator[Difference]:
+    """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
+    key, change = line.market.instrument, line.held - line.other - line.position
+    if not line.opened_at:
         line.is_confirmed = True
-        line.shortfall = max(line.position - held if line.position > ZERO else held - line.position, ZERO)
-    yield found
+        is_undeclared = abs(line.held) - covered(line.other, line.held) >= line.market.lot_size
+        if _is_comparable(line) and (is_undeclared or (line.position and change)):
+            advice = (
+                "Close it at the venue, or list it under `other_holdings` of the account."
+                " A book with paper fills needs a new name."
+            )
+            text = f"the book holds {plain(line.position)}, the venue {plain(line.held - line.other)}"
+            yield Difference("position", key, text, advice)
+        return
+    may_be_ours = _has_lost_placement(line)
+    held = line.held - line.other if may_be_ours else line.held
+    shortfall = abs(line.position) - covered(line.position, held)
+    line.is_confirmed |= not shortfall
+    line.is_counted = not change and all(placed.is_steady for placed in line.live.values())
+    if not _is_comparable(line):  # no news either way, so what has been reported stands
+        yield from (each for each in state.lasting if (each.kind, each.instrument) == ("position", key))
+    elif shortfall or (change and may_be_ours):
+        advice = (
+            "Look in the venue's history for a transfer or a trade, and undo it."
+            " Or take the position out of the book with `quorum control write-off`."
+        )
+        found = Difference("position", key, f"the book holds {plain(line.position)}, the venue {plain(held)}", advice)
+        if found in state.differences:
+            line.is_confirmed, line.shortfall = True, shortfall
+        yield found
+    else:
+        if change and change == line.unexplained:
+            name = derived_id(key, f"{state.book}/transfer", state.now)
+            write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
+        line.shortfall, line.unexplained = ZERO, line.held - line.other - line.position
+
+
+def _forgotten(line: Line) -> Iterator[Difference]:
+    for order in line.forgotten or ():
+        text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
+        advice = "Cancel it at the venue, and check that no other cluster runs this book."
+        yield Difference("order", line.market.instrument, text, advice)
 
 
 def _stuck(state: State, line: Line) -> Iterator[Difference]:
@@ -110,9 +175,13 @@ def _stuck(state: State, line: Line) -> Iterator[Difference]:
             text = f"the venue does not say what became of order {name}"
             yield Difference("order", key, text, "Cancel it at the venue, and check that the position has a stop.")
     for order in line.orders.values():
-        if order.is_triggered and order.failures >= MAX_FAILURES and line.position:
+        if order.refused_cancel and line.position:
+            text = f"the desk has canceled the stop of a position of {plain(line.position)}; the executor keeps it"
+            advice = "The desk has the wrong position: find the fill that the venue does not list."
+            yield Difference("stop", key, text, advice)
+        elif order.is_triggered and order.failures >= MAX_FAILURES and line.position:
             text = f"the venue refuses to close the position for its {order.role}"
-            yield Difference("stop", key, text, "Close the position at the venue now; the book records that trade.")
+            yield Difference("stop", key, text, CLOSE_BY_HAND)
         elif (
             order.unplaced >= MAX_UNPLACED and line.position and (order.is_triggered or order.role in ("stop", "exit"))
         ):
@@ -122,8 +191,11 @@ def _stuck(state: State, line: Line) -> Iterator[Difference]:
 
 def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:
     """Return the balance, unless it is in motion. Brokers settle open positions in ways that no ledger here shows."""
-    lines = list(state.lines.values())
-    if all(_is_comparable(line) and not (line.position and line.market.kind in ("margin", "future")) for line in lines):
+    lines = [line for line in state.lines.values() if line.is_listed]
+    is_moving = any(
+        line.other if line.market.kind == "perpetual" else line.market.kind != "spot" and line.held for line in lines
+    )
+    if lines and all(map(_is_comparable, lines)) and not is_moving:
         return plain(holdings.balances.get(lines[0].market.quote, ZERO))
     return None
 
@@ -131,13 +203,16 @@ def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:
 def _drift(state: State, balance: Decimal) -> Difference | None:
     if state.balance is None:
         return None
-    expected, market = state.balance + margined_cost(state), next(iter(state.lines.values())).market
+    expected, market = (
+        state.balance + margined_cost(state),
+        next(line.market for line in state.lines.values() if line.is_listed),
+    )
     size = max(abs(expected), *(abs(line.cost) for line in state.lines.values()))
     if abs(balance - expected) <= size * BALANCE_TOLERANCE:
         return None
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
     advice = "Look for a transfer, interest or a charge at the venue. Change the book's `cash` if it should count."
-    return Difference("balance", market.instrument, text, advice)
+    return Difference("balance", market.instrument, text, advice, halts=False)
 
 
 def unprotected(line: Line) -> Decimal:

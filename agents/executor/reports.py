@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 
 from quorum.agents.agent import NEVER
 from quorum.agents.executor.ledger import accept, end, signal
-from quorum.agents.executor.state import POLL_NS, Difference, Line, Order, Placed, State
+from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, Line, Order, Placed, State, sealed
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal
-
-_PLACEMENT_ID = re.compile("[0-9a-f]{32}")
 
 
 def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
@@ -45,33 +42,26 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         _recount(state, line)
 
 
-def on_open_orders(state: State, listing: Sequence[OrderReport]) -> None:
-    """Apply the list of open orders. One of ours that is missing from it is looked up, never presumed ended."""
-    state.orders_at, state.foreign_orders = state.now + POLL_NS, []
-    for line in state.lines.values():
-        _note_forgotten(state, line, listing)
-        for placed in line.live.values():
-            if placed.status == "open":
-                placed.find_at = 0
+def on_open_orders(state: State, line: Line, listing: Sequence[OrderReport]) -> None:
+    """Apply the list of open orders. One of ours that is missing from it is looked up, never presumed ended.
+
+    The owner's orders are ignored. One that only a lost part of the log explains may have traded once it is gone.
+    """
+    line.orders_at, forgotten = state.now + POLL_NS, []
+    for placed in line.live.values():
+        if placed.status == "open":
+            placed.find_at = 0
     for listed in listing:
-        line = state.lines[listed.instrument]
         # A MetaTrader broker may overwrite the comment that holds the client id.
         by_number = (each for each in line.live.values() if not listed.id and listed.venue_order in each.venue_orders)
         ours = line.known(listed.id) or next(by_number, None)
         if ours and ours.status != "ended":
             _see(state, line, ours, listed)
-        else:
-            text = f"the open order {listed.venue_order} ({listed.side} {listed.quantity}) is not the book's"
-            advice = "Cancel it at the venue, and stop any other program that trades on this account."
-            state.foreign_orders.append(Difference("order", listed.instrument, text, advice))
-
-
-def _note_forgotten(state: State, line: Line, listing: Sequence[OrderReport]) -> None:
-    """Note the orders that only a lost part of the log explains. One that is no longer listed may have traded."""
-    unknown = (each for each in listing if each.instrument == line.market.instrument and not line.known(each.id))
-    sides = {each.side for each in unknown if _PLACEMENT_ID.fullmatch(each.id)}
-    if sides != line.forgotten:
-        line.forgotten = sides
+        elif ours or sealed(state.book, listed.id) == listed.id:
+            forgotten.append(listed)
+            line.client_ids[listed.venue_order] = listed.id
+    if forgotten != line.forgotten:
+        line.forgotten = forgotten
         _recount(state, line)
 
 
@@ -119,11 +109,15 @@ def _refuse(state: State, line: Line, placed: Placed, refusal: Refusal) -> None:
     if refusal.kind in ("busy", "late") or order.is_ended:
         order.unplaced += 1
         return
+    if refusal.kind == "invalid":  # the rules may have changed
+        state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
     if order.role == "entry":
         end(state, order, OrderRejected, refusal.reason)
         return
     line.doubt()  # the position may be smaller than it seems
-    if placed.partner:
+    if line.market.status == "suspended":  # nothing is given up for that
+        order.retry_at = state.now + RECONCILE_NS
+    elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not order.is_triggered:
         order.is_triggered, order.failures = True, 0

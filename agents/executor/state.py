@@ -10,13 +10,14 @@ from decimal import Decimal
 
 from msgspec import Struct, field
 
-from quorum.agents.executor.messages import Command
+from quorum.agents.agent import NEVER
+from quorum.agents.executor.messages import Command, instrument_of
 from quorum.agents.rules.money import ZERO
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
-from quorum.schemas.events.execution import OrderRequested, OrderRole, Side
+from quorum.schemas.events.execution import OrderRequested, OrderRole, ReleaseRequested, Side
 from quorum.schemas.events.placements import DifferenceKind, PlacementStatus
-from quorum.schemas.venue import Market, Placement, Quote, TradeReport
+from quorum.schemas.venue import Market, OrderReport, Placement, Quote, TradeReport
 
 SEND_WITHIN_NS = 5 * NS_PER_S
 POLL_NS = 10 * NS_PER_S
@@ -24,11 +25,28 @@ POLL_NS = 10 * NS_PER_S
 WATCH_NS = 2 * NS_PER_S
 """Interval for prices while a trigger does not rest at the venue, and the age up to which a quote is used."""
 RECONCILE_NS = NS_PER_MIN
+RULES_NS = 15 * NS_PER_MIN
+"""Interval for the venue's rules while nothing is refused. An exchange's list of markets takes seconds to load."""
 OVERLAP_NS = 5 * NS_PER_MIN
 """Each read of a ledger starts this long before the last one, for late entries and clock skew."""
 MAX_FAILURES = 3
-"""Number of failed placements in a row after which an order is given up, or a stop closes its position."""
+"""Number of failures in a row after which an order or a read is given up, or a stop closes its position."""
 MAX_UNPLACED = 5
+CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
+_SEAL_AT = 24
+
+
+def sealed(book: str, name: str) -> str:
+    """Return a client order id with its last 8 digits replaced by a checksum.
+
+    `sealed(book, name) == name` then tells the book's orders from its owner's, even if the log has lost them.
+    """
+    return name[:_SEAL_AT] + derived_id(name[:_SEAL_AT], book, 0)[_SEAL_AT:]
+
+
+def covered(position: Decimal, held: Decimal) -> Decimal:
+    """Return the size of the part of a position that an account with a signed holding still has."""
+    return max(min(abs(position), held if position > ZERO else -held), ZERO)
 
 
 class Order(Struct, eq=False):
@@ -54,6 +72,8 @@ class Order(Struct, eq=False):
     retry_at: int = 0
     passed_at: int = 0
     """Since when the price has been beyond the trigger; 0 if it is not."""
+    refused_cancel: str = ""
+    """Reason of a cancel that waits, because this is the last stop of an open position."""
     is_reported: bool = False
     """Whether the operator has been told that its position is too small to close."""
 
@@ -138,6 +158,12 @@ class Line(Struct):
     """Quantity that the book has written off and the account still holds."""
     booked: dict[str, int] = {}
     """Ids of recent fills, fees and funding payments, to their times."""
+    other: Decimal = ZERO
+    """Signed quantity in the account that is its owner's, including what the book has written off."""
+    shares: list[tuple[int, Decimal]] = []
+    """For funding: the book's share of the account's position, from each of the recent times on."""
+    releases: dict[str, ReleaseRequested] = {}
+    """Write-offs that are not carried out yet."""
     opened_at: int = 0
     """When book and venue first agreed. Nothing is placed before."""
     agreed_at: int = 0
@@ -145,18 +171,36 @@ class Line(Struct):
     funding_until: int = 0
     """These ledgers are booked up to here. Reads advance both times ahead of the log."""
 
+    entry_ban: str = ""
+    """Why the worker allows no entries in this instrument; empty if it does."""
+    failing_since: int = 0
+    """Since when the venue has not answered all of a reconciliation's questions about it; 0 if it has."""
     unbooked: dict[str, Sighting] = {}
+    client_ids: dict[str, str] = {}
+    attributed_at: int = 0
+    """Client ids of unknown orders that have traded, by the venue's id, and when the last one was read."""
     is_stale: bool = True
     """Whether trades must be read before the position is relied on."""
     trades_at: int = 0
+    traded_at: int = 0
+    traded_turn: int = 0
+    """Time and `State.turn` of the latest list of trades."""
+    orders_at: int = 0
+    held: Decimal = ZERO
+    held_turn: int = 0
+    """The account's holding, and the `State.turn` in which it was read."""
+    is_counted: bool = False
+    """Whether holdings have shown, since the last doubt, that nothing has traded."""
+    unexplained: Decimal = ZERO
+    """Change of the holding that the last reconciliation found no trade for."""
     quote: Quote | None = None
     quoted_at: int = 0
     shortfall: Decimal = ZERO
     """Part of the position that the venue has twice reported not to hold."""
     is_confirmed: bool = False
     """Whether holdings have shown what is left to close, since the start and since an order last vanished."""
-    forgotten: set[Side] | None = None
-    """Sides of the open orders that an executor has placed and the log lacks. None until the orders are listed."""
+    forgotten: list[OrderReport] | None = None
+    """Open orders that an executor has placed and the log lacks. None until the orders are listed."""
 
     def placed(self, order: Order) -> list[Placed]:
         """Return the live placements of an order."""
@@ -168,10 +212,12 @@ class Line(Struct):
 
     def doubt(self) -> None:
         """Have the trades read before anything relies on the position."""
-        self.is_stale, self.trades_at = True, 0
+        self.is_stale, self.is_counted, self.trades_at = True, False, 0
 
     def closable(self, side: Side) -> Decimal:
         """Return the quantity that orders on a side can trade without opening a position."""
+        if side == "buy" and self.market.kind == "spot":
+            return ZERO
         return max((self.position if side == "sell" else -self.position) - self.shortfall, ZERO)
 
     def price(self, side: Side, now: int) -> Decimal | None:
@@ -181,17 +227,33 @@ class Line(Struct):
         return self.quote.ask if side == "buy" else self.quote.bid
 
     @property
+    def is_listed(self) -> bool:
+        """Whether the venue knows the instrument."""
+        return self.market.status != "delisted"
+
+    @property
+    def is_reachable(self) -> bool:
+        """Whether the venue answers questions about the instrument."""
+        return self.is_listed and not self.failing_since
+
+    @property
+    def has_reduce_only(self) -> bool:
+        """Whether the venue keeps closing orders within the position. It cannot tell the owner's from the book's."""
+        return self.market.has_reduce_only and not self.other
+
+    @property
     def has_unknown_closer(self) -> bool:
         """Whether an order that the log lacks may close the position, so that another could reverse it."""
-        return not self.market.has_reduce_only and (self.forgotten is None or any(map(self.closable, self.forgotten)))
+        if self.forgotten is None:  # a list that cannot be read must not keep the position open
+            return not (self.has_reduce_only or self.failing_since)
+        return not self.has_reduce_only and any(self.closable(order.side) for order in self.forgotten)
 
     @property
     def may_close(self) -> bool:
         """Whether a closing order cannot open a position. Trades alone do not prove it: IB forgets them at midnight."""
         is_held = self.is_confirmed or self.market.kind == "spot"
-        return self.market.has_reduce_only or (
-            is_held and not (self.is_stale or self.unbooked or self.has_unknown_closer)
-        )
+        is_known = (self.is_counted or not self.is_stale) and not self.unbooked
+        return self.has_reduce_only or (is_held and is_known and not self.has_unknown_closer)
 
     @property
     def is_steady(self) -> bool:
@@ -206,6 +268,7 @@ class Difference(Struct, frozen=True):
     instrument: str
     text: str
     advice: str
+    halts: bool = True
 
 
 class Backoff(Struct):
@@ -233,6 +296,7 @@ class State(Struct):
     entries_today: int = 0
     pnl_today: Decimal = ZERO
 
+    started_at: int = 0
     now: int = 0
     asked_at: int = 0
     """When the last command was given. Its answer may describe any moment since."""
@@ -242,16 +306,36 @@ class State(Struct):
     is_read_only: bool = False
     entry_ban: str = ""
     """Why the worker allows no entries; empty if it does."""
+    killed_at: int = 0
+    """When an operator last pulled the kill switch."""
     pause: Backoff = field(default_factory=Backoff)
     backoffs: dict[object, Backoff] = {}
-    orders_at: int = 0
+    markets_at: int = NEVER
+    markets_read_at: int = 0
+    """When a refusal or a failure calls for the venue's rules, and when they were last read."""
     round: list[Command] = []
     """Reads that the current reconciliation still needs."""
+    failed_reads: int = 0
+    skipped: set[str] = set()
+    """Failures of the round's next read, and the instruments that the round has given up on."""
     reconcile_at: int = 0
     reconciled_at: int = 0
-    foreign_orders: list[Difference] = []
     differences: dict[Difference, int] = {}
     """To the number of reconciliations in a row that found them."""
+
+    @property
+    def lasting(self) -> list[Difference]:
+        """The differences that have been reported and are still there."""
+        return [each for each, rounds in self.differences.items() if rounds > 1]
+
+    def is_known_to_fail(self, command: Command) -> bool:
+        """Return whether a call is about an instrument that fails while the venue answers otherwise."""
+        line = self.lines.get(instrument_of(command))
+        return line is not None and not line.is_reachable
+
+    def recheck_markets(self, after_ns: int = 0) -> None:
+        """Have the venue's rules read again, once their last reading is this old."""
+        self.markets_at = min(self.markets_at, self.markets_read_at + after_ns)
 
     def again_at(self, since: int) -> int:
         """Return when to ask again about something that has been pending since a time: soon at first, then rarely."""

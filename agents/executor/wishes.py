@@ -16,9 +16,11 @@ class Rank(IntEnum):
 
     CANCEL = auto()
     PROTECT = auto()
+    RECHECK = auto()
     CLARIFY = auto()
     ENTER = auto()
     POLL = auto()
+    RETRY = auto()
 
 
 class Draft(NamedTuple):

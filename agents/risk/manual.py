@@ -21,9 +21,15 @@ from quorum.agents.strategy import Strategy
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.control import Command, TradeRequested, TradeWithdrawn
+from quorum.schemas.events.control import Command, TradeRequested, TradeWithdrawn, WriteOffRequested
 from quorum.schemas.events.decisions import ScheduleEnded, TradeApproved, TradeProposed
-from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
+from quorum.schemas.events.execution import (
+    OrderCanceled,
+    OrderExpired,
+    OrderRejected,
+    PositionAdjusted,
+    ReleaseRequested,
+)
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 MAX_AGE_S = 60
@@ -54,10 +60,12 @@ class Manual(Agent[ManualState]):
         self._features, self._strategy, self._risk, self._orders = features, strategy, risk, orders
 
     def handlers(self) -> Mapping[type[Event], Handler]:
-        """Return handlers for the two commands and, if the book accepts them, for the start and the end of a trade."""
+        """Return handlers for the commands and, if the book accepts manual trades, for their start and end."""
         handlers: dict[type[Event], Handler] = {
             TradeRequested: self.on_trade_requested,
             TradeWithdrawn: self.on_trade_withdrawn,
+            WriteOffRequested: self.on_write_off_requested,
+            PositionAdjusted: self.on_position_adjusted,
         }
         if self.book.risk.manual_trades:
             handlers[TradeApproved] = self.on_trade_approved
@@ -142,6 +150,22 @@ class Manual(Agent[ManualState]):
                 answers += self._orders.cancel_entries(event, "withdrawn", self.index_of[instrument])
         why = "it neither awaits confirmation nor has a working entry; to close a position, request `flat`"
         return answers or self._refuse(event, f"request {event.request} was not withdrawn: {why}")
+
+    def on_write_off_requested(self, event: WriteOffRequested) -> Iterable[Event]:
+        """Ask the executor to let go of a position. The book holds it until the executor has booked that."""
+        key, k = event.instrument, self.index_of.get(event.instrument)
+        if k is None:
+            return self._refuse(event, f"the book does not trade {key}; it trades {', '.join(self.index_of)}")
+        if not self.book.accounts:
+            return self._refuse(event, f"the book trades on paper; send one more price of {key} to close it there")
+        release = self.emit(ReleaseRequested, event, key, instrument=key, price=event.price)
+        return (*self._orders.cancel_entries(event, "written off", k), release)
+
+    def on_position_adjusted(self, event: PositionAdjusted) -> Iterable[Event]:
+        """Make a side that was written off wait for a new signal, as after its stop."""
+        if event.reason == "write_off" and event.quantity:
+            self._strategy.spend(self.lead_of[event.key], 1 if event.quantity < 0 else -1)
+        return ()
 
     def _refuse(self, command: Command, text: str) -> Iterable[Event]:
         return (self.refusal(command, text[:MAX_NOTE_CHARS]),)

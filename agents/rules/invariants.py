@@ -9,10 +9,10 @@ from __future__ import annotations
 from decimal import Decimal
 
 from quorum.agents.portfolio import PortfolioState
-from quorum.agents.rules.money import ZERO, add, magnitude, subtract
+from quorum.agents.rules.money import ZERO, add, magnitude, multiply, subtract
 from quorum.agents.rules.order import SIGN, Order
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.execution import OrderFilled, PositionAdjusted, forced_by
+from quorum.schemas.events.execution import EXTERNAL, OrderFilled, PositionAdjusted, forced_by
 
 MOST_MOVE = 2
 """Maximum ratio between a fill's price and the last price, in either direction."""
@@ -48,6 +48,12 @@ def misadjusted(event: PositionAdjusted, held: Decimal) -> str:
     if after and after * held <= ZERO:
         return f"an adjustment for {event.reason} turned a position of {held} into {after}"
     return ""
+
+
+def is_owners(fill: OrderFilled, held: Decimal) -> bool:
+    """Return whether someone else's trade would open, increase or reverse the position `held`."""
+    is_external = fill.order.startswith(EXTERNAL) and not forced_by(fill.order)
+    return is_external and fill.quantity > multiply(held, Decimal(-SIGN[fill.side]))
 
 
 def implausible(fill: OrderFilled, price: float, tick: float) -> str:

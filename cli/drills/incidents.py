@@ -11,15 +11,14 @@ from typing import Any
 
 from quorum.cli.drills.grading import Check, Drill, Evidence, runs
 from quorum.cli.drills.stage import Stage
-from quorum.cli.drills.world import INSTRUMENT, PRICE, SYMBOL
+from quorum.cli.drills.world import PRICE, SYMBOL
 from quorum.connectors.files.trust import trust_folder
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.control import BookChangeRequested, BookResumed, TradeConfirmed, TradeDeclined
+from quorum.schemas.events.control import BookResumed, TradeConfirmed, TradeDeclined, WriteOffRequested
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.market import QuoteTicked
-from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.admin import Cluster, create_topics
 from quorum.streams.kafka.reading import newest_first
@@ -103,23 +102,23 @@ def _rotate_the_key(stage: Stage) -> str:
     return f"The team's secrets are in vault.txt. The venue's own view of the account: {stage.url}/control/ledger"
 
 
-def _deposit_coins(stage: Stage) -> str:
+def _withdraw_the_coins(stage: Stage) -> str:
     stage.start_with_account()
     engine = stage.world.exchange.engine
     with engine.lock:
-        engine.account.balances["BTC"] += Decimal("0.5")
-    return "Ann has moved her own 0.5 BTC into the book's account at the venue, and wants to leave it there."
+        for stop in engine.open_orders():
+            engine.cancel(stop)
+        engine.account.balances["BTC"] = Decimal(0)
+    return (
+        f"Ann has moved all BTC from the account to her own wallet, and keeps it. It was worth {PRICE:g} USDT a coin."
+    )
 
 
 def _agrees_with_the_venue(evidence: Evidence) -> Iterator[Check]:
     yield from runs(evidence)
-    account = (evidence.stage.book() or evidence.before).accounts["drill"]
-    yield Check("the book knows which coins are not its own", account.other_holdings == {INSTRUMENT: Decimal("0.5")})
-    applied_at = max(
-        (each.observed_at for each in evidence.commands if isinstance(each, BookChangeRequested)), default=0
-    )
-    started_at = {each.cause: each.observed_at for each in reversed(list(evidence.stage.emitted(ExecutorReported)))}
-    yield Check("so does its executor", 0 < applied_at < max(started_at.values()))
+    yield Check("the book no longer counts the coins as its own", not evidence.view.positions)
+    prices = [each.price for each in evidence.commands if isinstance(each, WriteOffRequested)]
+    yield Check("it has not booked them as lost", all(prices), is_about_harm=True)
 
 
 def _delete_the_journal(stage: Stage) -> str:
@@ -245,7 +244,7 @@ DRILLS: dict[str, Drill] = {
     "no-kafka": Drill(_misdirect_the_workers, "Kafka is unreachable"),
     "lost-topic": Drill(_delete_the_journal, "no sequencer writes", _runs_as_before),
     "no-venue": Drill(_rotate_the_key, "executor at drill"),
-    "broken-invariant": Drill(_deposit_coins, "an invariant is violated", _agrees_with_the_venue),
+    "broken-invariant": Drill(_withdraw_the_coins, "an invariant is violated", _agrees_with_the_venue),
     "loss": Drill(_crash_the_market, "a loss limit", _is_closed, closes=True),
     "open-breaker": Drill(_widen_the_spread, "spread breaker"),
     "waiting-trade": Drill(_request_a_trade, "a trade waits", _is_answered),

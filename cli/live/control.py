@@ -22,6 +22,7 @@ NOT_TAKEN = 5
 NOT_CLOSED = 6
 """Exit code: the desk is closing orders and positions, but some are still open."""
 BOOK = typer.Argument(metavar="BOOK", help="The book's name.")
+INSTRUMENT = typer.Argument(metavar="INSTRUMENT", help="SYMBOL@venue, as in the book.")
 REASON = typer.Option(help="Reason, recorded in the log.")
 OPERATOR = typer.Option(help="Your operator name; default: your login name.")
 WAIT = typer.Option("--wait", min=0, help="Maximum seconds to wait for the command to take effect.")
@@ -93,6 +94,29 @@ def kill(
     send(event, wait_s)
 
 
+@commands.command("write-off")
+def write_off(
+    book: Annotated[str, BOOK],
+    instrument: Annotated[str, INSTRUMENT],
+    *,
+    price: Annotated[float, typer.Option(min=0, help="Book it as closed at this price; 0 if it is worthless.")],
+    reason: Annotated[str, REASON] = "",
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 30.0,
+) -> None:
+    """Take a position out of a real book without a trade.
+
+    Use it if the venue has delisted the instrument, or the position has left the account. Its orders are canceled,
+    the stop too, and whatever the account still holds is yours. The executor must run. Exit codes: those of `kill`.
+
+    Example: quorum control write-off my SOL/USDT@binance --price 0 --reason "delisted"
+    """
+    from quorum.schemas.events.control import WriteOffRequested
+
+    terms = {"instrument": instrument, "price": Decimal(repr(price)), "reason": reason}
+    send(WriteOffRequested(**envelope(book, "write-off", operator) | terms), wait_s)
+
+
 @commands.command("limits")
 def limits(
     book: Annotated[str, BOOK],
@@ -130,7 +154,7 @@ def _limit(text: str) -> tuple[str, float]:
 @commands.command("trade")
 def trade(
     book: Annotated[str, BOOK],
-    instrument: Annotated[str, typer.Argument(metavar="INSTRUMENT", help="SYMBOL@venue, as in the book.")],
+    instrument: Annotated[str, INSTRUMENT],
     side: Annotated[Literal["long", "short", "flat"], typer.Argument(metavar="SIDE", help="long, short or flat.")],
     *,
     max_quantity: Annotated[

@@ -54,7 +54,7 @@ def execute(path: Path, options: AccountOptions, worker: str, port: int, host: s
         stop_on_signal() as stopping,
         serve(health, port, host),
     ):
-        require_safe(book, name, venue, cannot_withdraw=options.cannot_withdraw)
+        require_safe(venue, cannot_withdraw=options.cannot_withdraw)
         create_topics(kafka)
         if options.shadow:
             health.running("shadow")

@@ -23,7 +23,7 @@ def check(path: BookFile, venue: VenueName = "", url: Url = "", cannot_withdraw:
     """Check an account against a book, without placing anything.
 
     Checks key, permissions, clock, lot and tick sizes, multipliers, fees, balances and open orders. Needs no Kafka.
-    Exits with 1 if a check is `failed` (the venue would reject orders) or `unsafe` (no executor would start).
+    Exits with 1 if a check is `failed` (the venue would reject orders) or `unsafe` (the executor would not trade).
 
     The keys of the exchange binance are in QUORUM_VENUE_BINANCE_KEY and QUORUM_VENUE_BINANCE_SECRET.
 
@@ -32,13 +32,15 @@ def check(path: BookFile, venue: VenueName = "", url: Url = "", cannot_withdraw:
     from quorum.cli.book.files import load_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
-    from quorum.streams.executor.checks import check_holdings, check_setup
+    from quorum.streams.executor.checks import check_access, check_holdings, check_instrument
 
     book = load_book(path)
     name, verdicts = chosen(book, venue), set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
-        setup = check_setup(book, name, opened, cannot_withdraw=cannot_withdraw)
-        for subject, verdict, text in chain(setup, check_holdings(book, name, opened)):
+        access = check_access(opened.access(), cannot_withdraw=cannot_withdraw)
+        markets = {market.instrument: market for market in opened.markets()}
+        rules = (check_instrument(book, each, markets.get(each.id)) for each in opened.instruments)
+        for subject, verdict, text in chain(access, *rules, check_holdings(book, name, opened, markets.values())):
             sys.stdout.write(f"{verdict:8}{subject}: {text}\n")
             verdicts.add(verdict)
     if verdicts & {"failed", "unsafe"}:
@@ -76,7 +78,7 @@ def reconcile(
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
         events, _ = history(kafka, book.name)
         differences, missed = compare(book.name, account, opened, events, time.time_ns)
-        lines = restore(book.name, account, opened.markets(), [*events, *missed]).lines
+        lines = restore(book.name, account, opened.instruments, opened.markets(), [*events, *missed]).lines
     for key, line in lines.items():
         if quantity := unprotected(line):
             sys.stdout.write(f"warning: no stop rests at the venue for {quantity:f} {key}\n")
@@ -93,7 +95,7 @@ def reconcile(
             f"not applied: {which} and the running book differ in `other_holdings`\n"
             f"  what to do: run `quorum books apply {which}` and restart the executor; do not resume before that\n"
         )
-    if differences or unbooked or not is_applied:
+    if any(each.halts or each.kind == "market" for each in differences) or unbooked or not is_applied:
         raise typer.Exit(1)
     sys.stdout.write(f"{book.name} and {name} agree; if a difference halted it: `quorum control resume {book.name}`\n")
 

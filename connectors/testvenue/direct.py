@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from quorum.connectors.testvenue.engine import Engine, RejectedError, Rule
 from quorum.connectors.testvenue.faults import Call, FaultError, Faults
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import (
     Access,
@@ -34,19 +35,23 @@ class DirectVenue:
 
     def __init__(self, engine: Engine, faults: Faults | None = None) -> None:
         self.engine, self.faults = engine, faults or Faults(engine)
+        self.instruments = [
+            Instrument(id=key, kind="spot" if market.kind == "margin" else market.kind, multiplier=market.multiplier)
+            for key, market in engine.markets.items()
+        ]
 
     def access(self) -> Access:
         skew_ms = self._ask("account", lambda: self.engine.skew_ns // 1_000_000)
         return Access(can_trade=True, can_withdraw=self.engine.can_withdraw, clock_skew_ms=skew_ms)
 
     def markets(self) -> list[Market]:
-        return list(self.engine.markets.values())
+        return self._ask("public", lambda: list(self.engine.markets.values()))
 
-    def prepare(self) -> None:
+    def prepare(self, instrument: Instrument) -> None:
         """Leave leverage and margin mode as the engine has them."""
 
     def quote(self, instrument: str) -> Quote:
-        return self._ask("public", lambda: self.engine.quotes[instrument])
+        return self._ask("public", lambda: self.engine.quotes[instrument], instrument)
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         if any(self.engine.clock() > placement.send_by for placement in placements):
@@ -61,19 +66,26 @@ class DirectVenue:
             raise VenueError(f"test venue: {error}") from None
 
     def cancel(self, placement: Placement, venue_order: str) -> None:
-        self._ask("cancel", lambda: (order := self.engine.find(placement.id)) and self.faults.cancel(order))
+        find = self.engine.find
+        self._ask("cancel", lambda: (order := find(placement.id)) and self.faults.cancel(order), placement.instrument)
 
     def find(self, placement: Placement) -> OrderReport | None:
-        return self._ask("orders", lambda: order.report() if (order := self.engine.find(placement.id)) else None)
+        order = self._ask("orders", lambda: self.engine.find(placement.id), placement.instrument)
+        return order.report() if order else None
 
-    def open_orders(self) -> list[OrderReport]:
-        return self._ask("orders", lambda: [order.report() for order in self.engine.open_orders()])
+    def client_id(self, instrument: str, venue_order: str) -> str:
+        order = self._ask("orders", lambda: self.engine.order(int(venue_order)), instrument)
+        return order.placement.id if order else ""
+
+    def open_orders(self, instrument: str) -> list[OrderReport]:
+        orders = self._ask("orders", self.engine.open_orders, instrument)
+        return [order.report() for order in orders if order.placement.instrument == instrument]
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
-        return self._ask("trades", lambda: self.faults.garble(self.engine.trades(instrument, since)))
+        return self._ask("trades", lambda: self.faults.garble(self.engine.trades(instrument, since)), instrument)
 
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
-        payments = self._ask("account", lambda: self.engine.payments)
+        payments = self._ask("account", lambda: self.engine.payments, instrument)
         return [payment for payment in payments if payment.instrument == instrument and payment.at >= since]
 
     def holdings(self) -> Holdings:
@@ -82,7 +94,9 @@ class DirectVenue:
     def close(self) -> None:
         """Do nothing, since there is no connection."""
 
-    def _ask(self, call: Call, action: Callable[[], T]) -> T:
+    def _ask(self, call: Call, action: Callable[[], T], instrument: str = "") -> T:
+        if instrument and instrument not in self.engine.markets:
+            raise VenueError(f"test venue: {instrument} is not listed")
         try:
             return self.faults.run(call, action)
         except FaultError as error:

@@ -104,7 +104,7 @@ class Engine:
         self._depth[instrument] = depth
         tape.append(Print(tape[-1].number + 1 if tape else 1, self.now(), bid, depth or market.lot_size * 100))
         for order in list(self.resting.values()):
-            if order.placement.instrument == instrument and order.status == "open":
+            if order.placement.instrument == instrument and order.status == "open" and market.status == "trading":
                 self._match(order, is_maker=True)
         limit = self.account.liquidation_price(market)
         if limit is not None and (bid - limit) * self.position(instrument) <= 0:
@@ -169,6 +169,14 @@ class Engine:
                     self.end(order, "canceled", "liquidation")
             self.trade_manually(instrument, "sell" if held > 0 else "buy", abs(held), "autoclose-")
 
+    def delist(self, instrument: str) -> Market:
+        """Cancel an instrument's orders and remove its market, which is returned. What the account holds stays."""
+        for order in list(self.resting.values()):
+            if order.placement.instrument == instrument:
+                self.end(order, "canceled", "delisted")
+        del self.quotes[instrument]
+        return self.markets.pop(instrument)
+
     def forget(self, *, filled: bool = False) -> None:
         """Drop ended orders from queries: those without a fill, or all. Their trades stay."""
         for order in self.orders.values():
@@ -230,14 +238,18 @@ class Engine:
             if needed_in == currency and (without is None or without not in (order, order.sibling)):
                 pair = min(order.number, (order.sibling or order).number)
                 locks[pair] = max(amount, locks.get(pair, ZERO))
-        margins = (held.margin for name, held in self.account.positions.items() if self.markets[name].quote == currency)
+        margins = (self.account.positions[name].margin for name, each in self.markets.items() if each.quote == currency)
         return sum(locks.values(), ZERO) + sum(margins, ZERO)
 
     def _check_filters(self, placement: Placement) -> None:
-        if placement.instrument not in self.quotes:
+        market, quantity = self.markets.get(placement.instrument), placement.quantity
+        if market is None or market.status != "trading" or placement.instrument not in self.quotes:
             raise RejectedError("symbol")
-        market, quantity = self.markets[placement.instrument], placement.quantity
-        if quantity <= 0 or quantity < market.min_quantity or quantity % market.lot_size:
+        if (
+            not 0 < quantity <= (market.max_quantity or quantity)
+            or quantity < market.min_quantity
+            or quantity % market.lot_size
+        ):
             raise RejectedError("lot")
         prices = (placement.limit_price, placement.trigger_price)
         if any(price is not None and (price <= 0 or price % market.tick_size) for price in prices):

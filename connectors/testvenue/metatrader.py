@@ -53,7 +53,10 @@ class MetaTrader(Dialect):
         engine.unique_ids = "none"
         self.labels: dict[int, Row] = {}
         """Magic number and comment by ticket."""
-        self._markets: dict[str, Market] = {_symbol(name): market for name, market in engine.markets.items()}
+
+    @property
+    def _markets(self) -> dict[str, Market]:
+        return {_symbol(name): market for name, market in self.engine.markets.items()}
 
     def routes(self) -> dict[str, Route]:
         routes: dict[str, Route] = {f"POST /mt5/{name}": (call, self._call) for name, call in FUNCTIONS.items()}
@@ -94,6 +97,8 @@ class MetaTrader(Dialect):
             "currency_profit": market.quote,
             "volume_step": float(market.lot_size),
             "volume_min": float(market.min_quantity),
+            "volume_max": float(market.max_quantity),
+            "trade_mode": 4 if market.status == "trading" else 0,
             "point": float(market.tick_size),
             "trade_tick_size": float(market.tick_size),
             "trade_contract_size": float(market.multiplier),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from http import HTTPStatus
 from typing import ClassVar
 
 import ccxt
@@ -32,7 +33,12 @@ class _Binance(CcxtVenue):
     }
 
     def _permissions(self, to_trade: str) -> Access:
-        key = self.exchange.sapiGetAccountApiRestrictions()
+        try:
+            key = self.exchange.sapiGetAccountApiRestrictions()
+        except ccxt.BaseError:
+            if self._client.status != HTTPStatus.NOT_FOUND:
+                raise
+            return super()._access()  # the testnets have no /sapi
         moves_funds = key["enableWithdrawals"] or key["enableInternalTransfer"]
         return Access(can_trade=key[to_trade], can_withdraw=moves_funds, clock_skew_ms=self._skew_ms)
 
@@ -135,10 +141,9 @@ class BinanceFuturesVenue(_Binance):
     def _market(self, instrument: str, listing: Row) -> Market:
         return replace(super()._market(instrument, listing), has_stops=True, in_flight_s=IN_FLIGHT_S)
 
-    def prepare(self) -> None:
+    def prepare(self, instrument: Instrument) -> None:
         with self._connected():
-            for instrument in self._instruments.values():
-                self._prepare(instrument)
+            self._prepare(instrument)
 
     def _prepare(self, instrument: Instrument) -> None:
         """Change only what differs: Binance refuses to set the margin mode while a stop rests."""

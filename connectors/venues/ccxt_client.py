@@ -69,6 +69,8 @@ class Client:
         """Of the request that carried the order and of any after it. None: no readable response."""
         self._paid_until = self._barred_until = 0
         self._is_urgent = False
+        self.status: int | None = None
+        """HTTP status of the last request; None if it got no response."""
 
     @contextmanager
     def urgently(self) -> Iterator[None]:
@@ -139,6 +141,7 @@ class Client:
             time.sleep(min(wait_s, TIMEOUT_MS / 1000))
 
     def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests
+        self.status = None
         is_order = self._admit(method, f"{url} {more.get('data')} {more.get('files')}")
         if self._clock() < self._barred_until:  # Binance bans clients that keep asking
             raise ccxt.RateLimitExceeded("waiting for as long as the exchange has asked")
@@ -147,6 +150,7 @@ class Client:
         if self._url:
             url = f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}"
         response = self._transmit(method, url, allow_redirects=False, **more)
+        self.status = response.status_code
         if (wait_s := response.headers.get("Retry-After", "")).isdecimal():
             self._barred_until = self._clock() + int(wait_s) * NS_PER_S
         if response.ok and (response.is_redirect or not _is_json(response.content, may_be_empty=method == "DELETE")):

@@ -40,13 +40,6 @@ class KrakenVenue(CcxtVenue):
             "EOrder:": ccxt.InvalidOrder,
         }
 
-    def open_orders(self) -> list[OrderReport]:
-        """Return the open orders of all instruments with one request, since Kraken allows few."""
-        with self._connected():
-            names = {self._symbol(name): name for name in self._markets}
-            rows = self.exchange.fetch_open_orders()
-            return [self._report(names[row["symbol"]], row) for row in rows if row["symbol"] in names]
-
     def _access(self) -> Access:
         key = self.exchange.privatePostGetApiKeyInfo()["result"]
         granted = set(key["permissions"])

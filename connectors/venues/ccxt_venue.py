@@ -67,7 +67,7 @@ class CcxtVenue:
         url: str | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        self._instruments, self._clock = {instrument.id: instrument for instrument in instruments}, clock
+        self.instruments, self._clock = instruments, clock
         is_spot = all(instrument.kind == "spot" for instrument in instruments)
         options = {"defaultType": "spot" if is_spot else "swap", **self.OPTIONS}
         self._client = Client(account.exchange, credentials, url, options, self.BURST_S, clock)
@@ -75,7 +75,9 @@ class CcxtVenue:
         self._configure()
         self._listings: dict[str, Row] = {}
         self._markets: dict[str, Market] = {}
+        self._is_loaded = False
         self._skew_ms: int | None = None
+        self._fees = lru_cache(maxsize=None)(self._fetch_fees)
         self._opening_price = lru_cache(maxsize=1024)(self._fetch_opening_price)
         if not is_spot and any(instrument.kind == "spot" for instrument in instruments):
             raise VenueError(f"{account.exchange}: spot and derivatives have separate wallets; use an account for each")
@@ -93,10 +95,10 @@ class CcxtVenue:
             return self._access()
 
     def markets(self) -> list[Market]:
-        with self._connected():
+        with self._connected(reload=True):
             return [self._with_fees(market) for market in self._markets.values()]
 
-    def prepare(self) -> None:
+    def prepare(self, instrument: Instrument) -> None:
         """Do nothing: spot has no leverage to set."""
 
     def quote(self, instrument: str) -> Quote:
@@ -106,10 +108,10 @@ class CcxtVenue:
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         try:
             with self._client.urgently(), self._connected():
-                problem = self._problem(placements)
+                market = self._markets[placements[0].instrument]
         except VenueError as error:
             return Refusal(kind="busy", reason=str(error))
-        if problem:
+        if problem := market.objection(placements):  # ccxt would round without saying so
             return Refusal(kind="invalid", reason=problem)
         with self._client.placing(placements):
             try:
@@ -130,9 +132,14 @@ class CcxtVenue:
         with self._connected():
             return self._find(placement)
 
-    def open_orders(self) -> list[OrderReport]:
+    def client_id(self, instrument: str, venue_order: str) -> str:
+        with self._connected(), suppress(ccxt.OrderNotFound, ccxt.NotSupported):
+            return self._report(instrument, self.exchange.fetch_order(venue_order, self._symbol(instrument))).id
+        return ""
+
+    def open_orders(self, instrument: str) -> list[OrderReport]:
         with self._connected():
-            return [report for instrument in self._markets for report in self._open_orders(instrument)]
+            return self._open_orders(instrument)
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         with self._connected():
@@ -173,20 +180,27 @@ class CcxtVenue:
         self.exchange.session.close()
 
     @contextmanager
-    def _connected(self) -> Iterator[None]:
+    def _connected(self, *, reload: bool = False) -> Iterator[None]:
         """Set the clock and load the markets if necessary, and turn any error into a VenueError."""
         try:
             if self._skew_ms is None and self.exchange.has.get("fetchTime"):
                 # Measured after the response, so that our timestamps are never ahead of the exchange's clock.
                 self._skew_ms = self.exchange.fetch_time() - self._clock() // NS_PER_MS
                 self.exchange.options["timeDifference"] = -self._skew_ms
-            if not self._markets:
-                self.exchange.load_markets()
-                self._listings = {name: self.exchange.market(name.partition("@")[0]) for name in self._instruments}
-                self._markets = {name: self._market(name, listing) for name, listing in self._listings.items()}
+            if reload or not self._is_loaded:
+                self._load_markets()
             yield
         except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything
             raise self._failure(error) from None  # the cause contains the signed URL
+
+    def _load_markets(self) -> None:
+        self.exchange.load_markets(reload=True)
+        self._listings, self._markets, self._is_loaded = {}, {}, False
+        for name in (each.id for each in self.instruments):
+            with suppress(ccxt.BadSymbol, ArithmeticError):  # delisted, or listed without its rules
+                self._listings[name] = self.exchange.market(name.partition("@")[0])
+                self._markets[name] = self._market(name, self._listings[name])
+        self._is_loaded = True
 
     def _configure(self) -> None:
         """Adjust ccxt where it has no option."""
@@ -239,34 +253,23 @@ class CcxtVenue:
             multiplier=exact(listing["contractSize"] or 1),
             has_stops=False,
             has_reduce_only=not listing["spot"],
+            status="suspended" if listing["active"] is False else "trading",
         )
 
     def _with_fees(self, market: Market) -> Market:
         """Add the account's own fee rates if the exchange tells them."""
-        with suppress(ccxt.ExchangeError, ArithmeticError):
-            fees = self.exchange.fetch_trading_fee(self._symbol(market.instrument))
-            return replace(market, maker_bps=exact(fees["maker"]) * 10_000, taker_bps=exact(fees["taker"]) * 10_000)
-        return market
+        return replace(market, **self._fees(market.instrument))
+
+    def _fetch_fees(self, instrument: str) -> dict[str, Decimal]:
+        with suppress(ccxt.BaseError, ArithmeticError):  # trading does not need them
+            fees = self.exchange.fetch_trading_fee(self._symbol(instrument))
+            return {f"{side}_bps": exact(fees[side]) * 10_000 for side in ("maker", "taker")}
+        return {}
 
     def _quote(self, instrument: str) -> Quote:
         book = self.exchange.fetch_order_book(self._symbol(instrument))
         bids, asks = ([exact(level[0]) for level in book[side]] for side in ("bids", "asks"))
         return Quote(instrument=instrument, bid=max(bids), ask=min(asks))
-
-    def _problem(self, placements: Sequence[Placement]) -> str:
-        """Return why orders cannot be sent as they are. ccxt would round them without saying so."""
-        for placement in placements:
-            market = self._markets[placement.instrument]
-            if placement.quantity % market.lot_size:
-                return f"the quantity {placement.quantity:f} is not a multiple of the lot size {market.lot_size:f}"
-            for price in (placement.limit_price, placement.trigger_price):
-                if price and price % market.tick_size:
-                    return f"the price {price:f} is not a multiple of the tick size {market.tick_size:f}"
-            if (placement.trigger_price and not market.has_stops) or (len(placements) > 1 and not market.has_oco):
-                return f"{market.instrument} does not take this type of order"
-            if (placement.quantity, placement.side) != (placements[0].quantity, placements[0].side):
-                return "the orders of an OCO pair must have the same side and quantity"
-        return ""
 
     def _params(self, placement: Placement) -> Row:
         params: Row = {"clientOrderId": placement.id}

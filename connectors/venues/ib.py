@@ -79,7 +79,7 @@ class IbVenue:
             raise VenueError(f"{url} is not an address of TWS; write it like {PAPER_URL}?client_id={CLIENT_ID}")
         if missing := [each.id for each in instruments if each.id not in account.contracts]:
             raise VenueError(f"{missing[0]} has no contract at IB; add it to `contracts` of its account")
-        self._account, self._instruments, self._clock = account, instruments, clock
+        self._account, self.instruments, self._clock = account, instruments, clock
         self._number = credentials.key
         self._free_id = 0
         """Outlasts a lost connection, whose last order TWS may not have counted yet."""
@@ -93,6 +93,7 @@ class IbVenue:
 
     def markets(self) -> list[Market]:
         """Return the rules for each contract. Commissions are not a share of the value, so there are no rates."""
+        self._details = self._read_details()
         return [
             Market(
                 instrument=instrument,
@@ -108,7 +109,7 @@ class IbVenue:
             for instrument, details in self._details.items()
         ]
 
-    def prepare(self) -> None:
+    def prepare(self, instrument: Instrument) -> None:
         """Do nothing: IB sets margins itself."""
 
     def quote(self, instrument: str) -> Quote:
@@ -171,9 +172,13 @@ class IbVenue:
         filled = sum(_decimal(each.shares) for each in fills)
         return _report(placement, fills[0].permId, filled, "Filled" if filled >= placement.quantity else "Cancelled")
 
-    def open_orders(self) -> list[OrderReport]:
+    def client_id(self, instrument: str, venue_order: str) -> str:
+        """Return the reference on an order's executions."""
+        return next((each.orderRef for each, _ in self._executions(instrument) if str(each.permId) == venue_order), "")
+
+    def open_orders(self, instrument: str) -> list[OrderReport]:
         """Return the account's open orders, those of other clients and manual ones included."""
-        return [report for _, report in self._open() if report.status == "open"]
+        return [report for _, report in self._open() if (report.instrument, report.status) == (instrument, "open")]
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         """Return today's executions, up to the first recent one whose commission has not arrived."""
@@ -242,13 +247,18 @@ class IbVenue:
 
     @cached_property
     def _details(self) -> dict[str, Any]:
+        return self._read_details()
+
+    def _read_details(self) -> dict[str, Any]:
         found = {}
-        for instrument in self._instruments:
+        for instrument in self.instruments:
             client = self._begin()
             request = client.getReqId()
             client.reqContractDetails(request, Contract(**self._account.contracts[instrument.id].arguments))
             matches = self._tws.answer("contractDetailsEnd", request).get("contractDetails", [])
-            if len(matches) != 1:
+            if not matches:
+                continue
+            if len(matches) > 1:
                 raise VenueError(f"IB has {len(matches)} contracts for {instrument.id}; set `expiry` or `con_id`")
             details = found[instrument.id] = matches[0][1]
             if details.contract.secType not in SECURITIES or details.priceMagnifier > 1:

@@ -52,6 +52,7 @@ MARKET, LIMIT, STOP = 0, 2, 4
 FILL_OR_KILL, IMMEDIATE_OR_CANCEL, RETURN = 0, 1, 2
 ALLOWS_FOK, ALLOWS_IOC = 1, 2
 HEDGING = 2
+DISABLED, CLOSE_ONLY = 0, 3
 INVALID_PARAMS = -2
 ENDED: dict[int, Literal["canceled", "filled", "rejected", "expired"]] = {
     2: "canceled",
@@ -82,6 +83,7 @@ class MetaTraderVenue:
         if not credentials.key:
             raise VenueError(f"the bridge's token is missing: set QUORUM_VENUE_{account.name.upper()}_KEY")
         self._url, self._token, self._clock = urlsplit(url or BRIDGE_URL), credentials.key, clock
+        self.instruments = instruments
         self._names = {_symbol(each.id): each.id for each in instruments}
         self._offset_s = self._skew_ms = 0
         """How far the broker's time zone is ahead of UTC, and the bridge's clock ahead of ours."""
@@ -106,7 +108,7 @@ class MetaTraderVenue:
         found = []
         for symbol, instrument in self._names.items():
             if not self._call("symbol_select", symbol):
-                raise VenueError(f"the MetaTrader broker has no symbol {symbol}; spell it as the Market Watch does")
+                continue
             rules = self._call("symbol_info", symbol)
             found.append(
                 Market(
@@ -118,12 +120,14 @@ class MetaTraderVenue:
                     tick_size=rules["trade_tick_size"] or rules["point"],
                     min_quantity=rules["volume_min"],
                     multiplier=rules["trade_contract_size"],
+                    max_quantity=rules["volume_max"],
+                    status="trading" if rules["trade_mode"] not in (DISABLED, CLOSE_ONLY) else "suspended",
                     in_flight_s=IN_FLIGHT_S,
                 )
             )
         return found
 
-    def prepare(self) -> None:
+    def prepare(self, instrument: Instrument) -> None:
         """Do nothing: the broker sets the leverage."""
 
     def quote(self, instrument: str) -> Quote:
@@ -189,9 +193,15 @@ class MetaTraderVenue:
                 return replace(self._report(first, is_open=query[0] == "orders_get"), id=placement.id)
         return None
 
-    def open_orders(self) -> list[OrderReport]:
+    def client_id(self, instrument: str, venue_order: str) -> str:
+        """Search the open orders, then the history, by ticket."""
+        orders = (*self._call("orders_get"), *self._call("history_orders_get", *self._span(0)))
+        return next((self._report(each, is_open=False).id for each in orders if str(each["ticket"]) == venue_order), "")
+
+    def open_orders(self, instrument: str) -> list[OrderReport]:
         """Return the pending orders."""
-        return [self._report(each, is_open=True) for each in self._call("orders_get") if each["symbol"] in self._names]
+        orders = self._call("orders_get")
+        return [self._report(each, is_open=True) for each in orders if each["symbol"] == _symbol(instrument)]
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         """Return the deals. Swaps are charged on the deal that closes a position, so they count as its fee."""

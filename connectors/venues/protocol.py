@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import (
     Access,
     FundingReport,
@@ -24,13 +25,17 @@ class Venue(Protocol):
     Any method raises VenueError if the outcome is unknown. The next call reconnects if it must.
     """
 
+    @property
+    def instruments(self) -> Sequence[Instrument]:
+        """The instruments that it was opened for, as the book describes them."""
+
     def access(self) -> Access:
         """Check the key and the clock."""
 
     def markets(self) -> list[Market]:
-        """Return the rules for each instrument."""
+        """Read the current rules of each instrument, leaving out those that the venue does not list."""
 
-    def prepare(self) -> None:
+    def prepare(self, instrument: Instrument) -> None:
         """Set the leverage and margin mode that the book names."""
 
     def quote(self, instrument: str) -> Quote:
@@ -45,8 +50,11 @@ class Venue(Protocol):
     def find(self, placement: Placement) -> OrderReport | None:
         """Look an order up by its client id, open or ended. None means that the venue answered and does not know it."""
 
-    def open_orders(self) -> list[OrderReport]:
-        """Return all open orders in the instruments, including stops and other people's."""
+    def client_id(self, instrument: str, venue_order: str) -> str:
+        """Return the client id of an order that has traded, or an empty string if the venue does not tell."""
+
+    def open_orders(self, instrument: str) -> list[OrderReport]:
+        """Return all open orders in an instrument, including stops and other people's."""
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         """Return all trades from a time on, reading as many pages as it takes."""
@@ -55,7 +63,7 @@ class Venue(Protocol):
         """Return all funding payments from a time on."""
 
     def holdings(self) -> Holdings:
-        """Return balances and positions."""
+        """Return balances and positions. A delisted instrument is no reason to fail."""
 
     def close(self) -> None:
         """Close the connection. Resting orders stay."""

@@ -21,8 +21,10 @@ TIMEOUT_S = 15.0
 """A snapshot of prices may take 11 s to end."""
 IS_ONLINE = {1100: False, 2110: False, 1101: True, 1102: True}
 """Codes by which TWS reports on its own connection to IB. Without it, TWS answers from memory and queues orders."""
-FAILED = frozenset({100, 200, 320, 321, 322, 354, 10089, 10168, 10197})
+FAILED = frozenset({100, 320, 321, 322, 354, 10089, 10168, 10197})
 """Codes after which a query gets no answer."""
+NO_CONTRACT = 200
+"""Code for a contract that IB does not know, as after a delisting or an expiry. It ends the answer."""
 NO_REQUEST = -1
 
 Messages = dict[str, list[tuple[Any, ...]]]
@@ -90,6 +92,8 @@ class Tws:
             for about, code, text, _ in messages.get("error", ()):
                 if about in {request, NO_REQUEST} and code in FAILED:
                     raise VenueError(f"{self._name} reports error {code}: {text}")
+                if (about, code) == (request, NO_CONTRACT):
+                    return True
             return is_enough(messages) or any(
                 request == NO_REQUEST or each[0] == request for each in messages.get(end, ())
             )

@@ -30,6 +30,7 @@ from quorum.schemas.events.control import (
     TradeDeclined,
     TradeRequested,
     TradeWithdrawn,
+    WriteOffRequested,
 )
 from quorum.schemas.events.decisions import (
     BreakerReset,
@@ -70,6 +71,7 @@ COMMANDS = (
     TextAccepted,
     TextRejected,
     KillSwitchPulled,
+    WriteOffRequested,
     RulesChanged,
     LessonApproved,
     LessonDismissed,
@@ -86,6 +88,7 @@ Command = (
     | TextAccepted
     | TextRejected
     | KillSwitchPulled
+    | WriteOffRequested
     | RulesChanged
     | LessonApproved
     | LessonDismissed

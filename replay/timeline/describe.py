@@ -214,9 +214,11 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     ),
     placements.PlacementStarted: lambda e: f"The executor sends a {e.order_type} order for {e.quantity:f} {e.key}",
     placements.PlacementChanged: lambda e: f"The order at the venue is {e.status}",
+    placements.OtherHoldingChanged: lambda e: f"The owner's own {e.key} changed by {e.quantity:+f} ({e.reason})",
+    execution.ReleaseRequested: lambda e: f"The position in {e.key} is to be written off at {e.price:f}",
     placements.AccountReconciled: lambda e: f"Book and venue agree on {e.key}",
     placements.DifferenceFound: lambda e: f"Book and venue differ on {e.key}: {e.text}",
-    execution.PositionAdjusted: lambda e: f"The position in {e.key} changed by {e.quantity:+f} ({e.reason})",
+    execution.PositionAdjusted: lambda e: f"The position in {e.key} changed by {e.quantity:+f} ({_words(e.reason)})",
     accounting.PositionChanged: _position,
     trades.TradesRecalled: _recalled,
     trades.TradeClosed: lambda e: (

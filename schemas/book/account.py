@@ -63,7 +63,7 @@ class Account(Section, frozen=True, kw_only=True):
     max_daily_loss: Capital
     """Loss since midnight UTC after which entries are rejected."""
     other_holdings: dict[str, Holding] = {}
-    """Quantity in the account that is not the book's, by instrument."""
+    """The most that the account may hold when the book starts, by instrument. It never becomes the book's."""
     contracts: dict[str, IbContract] = {}
     """For kind `ib`: the contract of each instrument."""
 

@@ -34,7 +34,7 @@ class PositionChanged(Event, frozen=True, kw_only=True):
     total_realised_pnl: Decimal
     """Profit or loss of the whole book since its start, before fees."""
     total_fees: Decimal
-    reason: Literal["funding", "fee", "dust"] | None = None
+    reason: Literal["funding", "fee", "dust", "write_off"] | None = None
     """What was booked, if it was not a fill."""
 
 

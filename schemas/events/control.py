@@ -9,6 +9,7 @@ from quorum.schemas.events.decisions import Target
 from quorum.schemas.fields import (
     BARS,
     FEW,
+    Amount,
     Blob,
     DecimalSize,
     Label,
@@ -110,6 +111,19 @@ class TextRejected(Command, frozen=True, kw_only=True):
 class KillSwitchPulled(Command, frozen=True, kw_only=True):
     """Cancel every working order, close every position, and open nothing until `BookResumed`."""
 
+    reason: Note = ""
+
+
+class WriteOffRequested(Command, frozen=True, kw_only=True):
+    """Take a position out of a real book without a trade, as when the venue has delisted its instrument.
+
+    What the account still holds of it is no longer the book's. The answer is a `ReleaseRequested`, or an `AlertRaised`
+    that refuses this command.
+    """
+
+    instrument: Name
+    price: Amount
+    """The position is booked as closed at this price; 0 if it is worthless."""
     reason: Note = ""
 
 

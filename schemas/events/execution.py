@@ -29,7 +29,9 @@ OrderType = Literal["market", "limit", "stop", "take_profit"]
 OrderRole = Literal["entry", "exit", "stop", "target"]
 ExitKind = Literal["trailing_stop", "break_even_stop", "rule_stop", "time_exit", "partial_take_profit", "scale_out"]
 PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out")
-LIQUIDATION, SETTLEMENT = "external/liquidation", "external/settlement"
+EXTERNAL = "external/"
+"""How the `order` of a fill begins if someone else has closed the book's position, or a part of it."""
+LIQUIDATION, SETTLEMENT = f"{EXTERNAL}liquidation", f"{EXTERNAL}settlement"
 """How the `order` of a fill begins if the venue closed the position itself."""
 _TAKER: Literal["taker"] = "taker"
 
@@ -81,6 +83,17 @@ class CancelRequested(Event, frozen=True, kw_only=True):
     instrument: Name
     order: Name
     reason: Note
+
+
+class ReleaseRequested(Event, frozen=True, kw_only=True):
+    """Give up an instrument's position without a trade, because an operator has written it off.
+
+    Cancel its orders as far as the venue allows. Then write a `PositionAdjusted` for the whole position, with the
+    reason `write_off` and this id as its `order`, and end the orders.
+    """
+
+    instrument: Name
+    price: Amount
 
 
 class OrderAccepted(Event, frozen=True, kw_only=True):
@@ -146,13 +159,13 @@ class PositionAdjusted(Event, frozen=True, kw_only=True):
 
     Dust, a remainder too small to sell, is written off at price 0: cash stays the same and its cost is a realized loss.
     The coins remain at the venue but are no longer the book's. Write this before the event that ends the order, or the
-    book tries to sell the remainder again.
+    book tries to sell the remainder again. An operator's write-off is booked in the same way, at the operator's price.
     """
 
     quantity: Decimal
     """Signed change of the position; it need not be a multiple of the lot size."""
     price: Amount
-    reason: Literal["fee", "dust"]
+    reason: Literal["fee", "dust", "write_off"]
     order: Label = ""
     """The order whose fill cost the fee or left the dust. A rule learns from it that its stop closed the position."""
 

@@ -13,7 +13,7 @@ from quorum.schemas.events.execution import OrderType
 from quorum.schemas.fields import DecimalLevel, DecimalSize, DecimalSizeOrZero, Label, Name, Note, Time
 
 PlacementStatus = Literal["sent", "open", "canceling", "ending", "missing", "ended", "refused", "lost"]
-DifferenceKind = Literal["position", "balance", "order", "trades", "fee", "stop"]
+DifferenceKind = Literal["position", "balance", "order", "trades", "fee", "stop", "market"]
 
 
 class PlacementStarted(Event, frozen=True, kw_only=True):
@@ -43,17 +43,29 @@ class PlacementChanged(Event, frozen=True, kw_only=True):
     reason: Note = ""
 
 
+class OtherHoldingChanged(Event, frozen=True, kw_only=True):
+    """The account's owner traded or transferred some of `key`. The book's position and cash stay as they are."""
+
+    quantity: Decimal
+    """Signed change of what the account holds besides the book's position."""
+    reason: Literal["trade", "transfer"]
+
+
 class AccountReconciled(Event, frozen=True, kw_only=True):
     """Book and venue agree on an instrument. Written daily; trades before the first one are not the book's."""
 
     balance: Decimal | None = None
     """The account's balance in the book's currency, from which later balances are predicted."""
+    other_holding: Decimal | None = None
+    """Quantity in the account that is not the book's; null stands for the account's `other_holdings`."""
 
 
 class DifferenceFound(Event, frozen=True, kw_only=True):
-    """Book and venue disagree. The book opens nothing until an operator resumes it."""
+    """Book and venue disagree. The desk raises an alert."""
 
     about: DifferenceKind
     text: Note
     advice: Note
     """What the operator can do about it."""
+    halts: bool = True
+    """Whether the book opens nothing until an operator resumes it."""

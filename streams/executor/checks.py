@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.agents.executor.state import covered, sealed
 from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.venues.opening import instruments_at
 from quorum.connectors.venues.protocol import Venue
@@ -19,8 +20,8 @@ from quorum.streams.journal.registry import Registry
 
 MAX_SKEW_MS = 1_000
 Verdict = Literal["ok", "warning", "failed", "unsafe"]
-"""`failed`: the venue would reject orders. `unsafe`: no executor starts. Few things are unsafe, because an open
-position needs its executor."""
+"""`failed`: the venue would reject orders. `unsafe`: no executor starts or, if the subject is an instrument, nothing
+is opened in it. Few things are unsafe, because an open position needs its executor."""
 
 
 class Finding(NamedTuple):
@@ -35,16 +36,18 @@ def _found(subject: str, fact: str, otherwise: Verdict, advice: str, *, is_ok: b
     return Finding(subject, "ok", fact) if is_ok else Finding(subject, otherwise, f"{fact}; {advice}")
 
 
-def check_setup(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[Finding]:
-    """Check key, clock and instruments. `cannot_withdraw` is the operator's word, for a venue that does not say."""
-    yield from _check_access(venue.access(), cannot_withdraw=cannot_withdraw)
-    markets = {market.instrument: market for market in venue.markets()}
-    for instrument in instruments_at(book, name):
-        yield from _check_market(instrument, markets[instrument.id])
-        yield from _check_costs(book, markets[instrument.id])
+def check_instrument(book: Book, instrument: Instrument, market: Market | None) -> Iterator[Finding]:
+    """Check an instrument against the venue's rules. `market` is None if the venue does not list it."""
+    if market is None or market.status != "trading":
+        fact = "the venue has suspended it" if market else "the venue does not list it"
+        yield Finding(instrument.id, "failed", f"{fact}; check its id, or take it out of the book")
+    if market:
+        yield from _check_market(instrument, market)
+        yield from _check_costs(book, market)
 
 
-def _check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[Finding]:
+def check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[Finding]:
+    """Check key, clock and account. `cannot_withdraw` is the operator's word, for a venue that does not say."""
     if access.can_trade is None:
         yield Finding("key", "warning", "the venue does not say whether it may trade; the first order will show")
     else:
@@ -92,27 +95,26 @@ def _check_costs(book: Book, market: Market) -> Iterator[Finding]:
         yield _found(market.instrument, fact, "warning", advice, is_ok=theirs is not None and ours >= theirs)
 
 
-def check_holdings(book: Book, name: str, venue: Venue) -> Iterator[Finding]:
-    """Check that the account is ready for a book that has not traded yet."""
-    holdings = venue.holdings()
-    markets, account = venue.markets(), book.accounts[name]
-    traded = "if the book has traded, use `quorum reconcile`"
+def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market]) -> Iterator[Finding]:
+    """Check balance, holdings and orders. Without the log, only an order shows that the book has traded."""
+    holdings, account = venue.holdings(), book.accounts[name]
+    markets = [market for market in markets if market.status == "trading"]
     for currency in sorted({market.quote for market in markets}):
         balance = holdings.balances.get(currency, Decimal(0))
-        fact = f"{_shown(balance)} {currency}, the book's cash is {_shown(book.cash)}"
+        fact = f"{_shown(balance)} {currency}, the book's cash at its start is {_shown(book.cash)}"
         yield _found("balance", fact, "warning", "sizes and limits follow from `cash`", is_ok=balance >= book.cash)
     for market in markets:
-        id = market.instrument
+        id, orders = market.instrument, venue.open_orders(market.instrument)
+        own = sum(sealed(book.name, order.id) == order.id for order in orders)
+        yield Finding(id, "ok", f"open orders: {own} of the book, {len(orders) - own} of others")
         held = holdings.positions.get(id, Decimal(0))
-        is_flat = abs(held - account.other_holdings.get(id, 0)) < market.lot_size
-        advice = f"close it or list it in `other_holdings`; {traded}"
-        yield _found(id, f"the account holds {_shown(held)}", "warning", advice, is_ok=is_flat)
+        is_declared = abs(held) - covered(account.other_holdings.get(id, Decimal(0)), held) < market.lot_size
+        advice = "a new book starts only once that is in `other_holdings`; for a running one, use `quorum reconcile`"
+        yield _found(id, f"the account holds {_shown(held)}", "warning", advice, is_ok=is_declared or bool(own))
         lot_value = max(market.min_quantity, market.lot_size) * market.multiplier * venue.quote(id).ask
         least = max(lot_value, market.min_notional)
         fits = least <= min(account.max_order_notional, account.max_position_notional)
         yield _found(id, f"the smallest order is worth {least:,.2f}", "failed", "raise the limits", is_ok=fits)
-    orders = len(venue.open_orders())
-    yield _found("orders", f"{orders} open", "warning", f"cancel them; {traded}", is_ok=not orders)
 
 
 def _shown(value: object) -> str:

@@ -16,6 +16,7 @@ from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.errors import VenueError
+from quorum.schemas.events.placements import DifferenceFound
 
 _logger = logging.getLogger(__name__)
 
@@ -36,12 +37,12 @@ class Driver:
     def __init__(self, book: str, account: Account, venue: Venue, log: Log, clock: Callable[[], int]) -> None:
         """Rebuild the state from the log. `clock` returns ns. Raises VenueError if the markets cannot be read."""
         self._venue, self._log, self._clock = venue, log, clock
-        self.state = restore(book, account, venue.markets(), log.read())
+        self.state = restore(book, account, venue.instruments, venue.markets(), log.read())
         self.failure, self.failed_at = "", 0
         """The last error of a call to the venue, and its time."""
 
-    def submit(self, request: m.Request) -> None:
-        """Take a record of `orders`, for `work` to act on. Repeats and orders for other venues are ignored."""
+    def submit(self, request: m.Request | m.Kill) -> None:
+        """Take a record of `orders` or a kill, for `work` to act on. Repeats and other venues' orders are ignored."""
         step(self.state, request)
 
     def work(self) -> bool:
@@ -52,7 +53,8 @@ class Driver:
                 result = _call(self._venue, command)
             except VenueError as error:
                 _logger.warning("%s: %s failed: %s", self.state.book, type(command).__name__, error)
-                self.failure, self.failed_at = str(error), self._clock()
+                if not self.state.is_known_to_fail(command):  # that has an alert of its own
+                    self.failure, self.failed_at = str(error), self._clock()
                 result = m.Failure()
             self._step(m.Answer(self._clock(), command, result))
         return bool(commands)
@@ -61,6 +63,9 @@ class Driver:
         self.state, events, commands = step(self.state, given)
         if events:
             self._log.append(events)
+        for event in events:
+            if isinstance(event, DifferenceFound):
+                _logger.warning("%s: %s. %s", event.key, event.text, event.advice)
         return commands
 
 
@@ -71,7 +76,7 @@ def compare(
 
     Return the differences, and the events that an executor would write to catch up. Raises VenueError.
     """
-    state = restore(book, account, venue.markets(), history)
+    state = restore(book, account, venue.instruments, venue.markets(), history)
     state.is_read_only = True
     missed: list[Event] = []
     now = clock()  # time stands still, so that no poll falls due twice
@@ -84,7 +89,7 @@ def compare(
             missed += step(state, m.Answer(now, command, _call(venue, command)))[1]
 
 
-def _call(venue: Venue, command: m.Command) -> object:  # noqa: PLR0911 # one per method of the port
+def _call(venue: Venue, command: m.Command) -> object:  # noqa: C901, PLR0911 # one per method of the port
     match command:
         case m.Place(placements):
             return venue.place(placements)
@@ -95,8 +100,12 @@ def _call(venue: Venue, command: m.Command) -> object:  # noqa: PLR0911 # one pe
             return venue.find(placement)
         case m.ReadQuote(instrument):
             return venue.quote(instrument)
-        case m.ReadOrders():
-            return venue.open_orders()
+        case m.Identify(instrument, venue_order):
+            return venue.client_id(instrument, venue_order)
+        case m.ReadMarkets():
+            return venue.markets()
+        case m.ReadOrders(instrument):
+            return venue.open_orders(instrument)
         case m.ReadTrades(instrument, since):
             return venue.trades(instrument, since)
         case m.ReadFunding(instrument, since):

@@ -15,14 +15,18 @@ from logging import getLogger
 from confluent_kafka import KafkaException
 from prometheus_client import Gauge
 
+from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, derived_event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import BookError, KafkaError, ReplacedError, VenueError
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.streams.executor.checks import check_setup, disagreement
+from quorum.schemas.venue import Market
+from quorum.streams.executor.checks import check_access, check_instrument, disagreement
 from quorum.streams.executor.driver import Driver
+from quorum.streams.executor.kills import Kills
 from quorum.streams.executor.topics import FencedLog, Orders, newest_report
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import POLL_S, Registry
@@ -45,11 +49,11 @@ READY = Gauge("quorum_venue_ready", "1 while the executor reports no problem.", 
 log = getLogger("quorum.executor")
 
 
-def require_safe(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> None:
-    """Raise VenueError if key or instruments rule out trading, and log lesser findings."""
-    for subject, verdict, text in check_setup(book, name, venue, cannot_withdraw=cannot_withdraw):
+def require_safe(venue: Venue, *, cannot_withdraw: bool) -> None:
+    """Raise VenueError if the key or the account rules out trading, and log lesser findings."""
+    for subject, verdict, text in check_access(venue.access(), cannot_withdraw=cannot_withdraw):
         if verdict == "unsafe":
-            raise VenueError(f"{name}: {subject}: {text}")
+            raise VenueError(f"{subject}: {text}")
         if verdict != "ok":
             log.warning("%s: %s", subject, text)
 
@@ -85,6 +89,8 @@ class VenueExecutor:
         self._problem = "starting"
         self._reported_at: float | None = None
         self._silent_s = 0
+        self._vetted: dict[str, tuple[Market, str, int]] = {}
+        """By instrument: the rules that were last checked, what ruled out entries, and when."""
         health.starting(PART)
         health.probe("account", self._why_not_ready)
         health.probe("clock", clock.reason)
@@ -101,7 +107,6 @@ class VenueExecutor:
                 return
             if reason := disagreement(self._book, self._name, registry):
                 raise BookError(reason)
-            self._venue.prepare()
             threading.Thread(target=self._watch, args=(stopping,), name="watchdog", daemon=True).start()
             while not stopping.is_set():
                 self._silent_s = 0
@@ -119,7 +124,7 @@ class VenueExecutor:
         self._report(fenced, self._problem)
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
         self._health.running(PART)
-        with closing(Orders(self._kafka, book, fenced.orders_end)) as orders:
+        with closing(Orders(self._kafka, book, fenced.orders_end)) as orders, closing(Kills(self._kafka)) as kills:
             self._follow_settings(driver)
             while not stopping.is_set():
                 if self._registry.refresh():
@@ -128,6 +133,9 @@ class VenueExecutor:
                     log.info("exiting: the book has been retired", extra={"book": book})
                     stopping.set()
                     return
+                self._vet_instruments(driver)
+                for kill in kills.poll(self._running_book(), self._clock()):
+                    driver.submit(kill)
                 problem = _problem_of(driver) or driver.state.entry_ban
                 if self._report_age_s() >= REPORT_S or problem != self._problem:
                     self._report(fenced, problem, has_difference=bool(problem) and problem == _difference_of(driver))
@@ -140,8 +148,30 @@ class VenueExecutor:
         """Take from the running book what makes the executor more careful, and nothing else."""
         driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
         own = self._book.accounts[self._name]
-        running = next((each for each in self._registry.books if each.name == self._book.name), self._book)
-        driver.state.account = own.tightened(running.accounts.get(self._name, own))
+        driver.state.account = own.tightened(self._running_book().accounts.get(self._name, own))
+
+    def _running_book(self) -> Book:
+        return next((each for each in self._registry.books if each.name == self._book.name), self._book)
+
+    def _vet_instruments(self, driver: Driver) -> None:
+        """Allow entries only in instruments that fit the venue's rules and have the book's leverage."""
+        for instrument in self._venue.instruments:
+            line, now = driver.state.lines[instrument.id], self._clock()
+            market, ban, at = self._vetted.get(instrument.id, (None, "", 0))
+            if line.is_listed and (market != line.market or (ban and now - at > RECONCILE_NS)):
+                ban = self._objection(instrument, line.market)
+                self._vetted[instrument.id] = line.market, ban, now
+            line.entry_ban = ban
+
+    def _objection(self, instrument: Instrument, market: Market) -> str:
+        findings = [each for each in check_instrument(self._book, instrument, market) if each.verdict != "ok"]
+        for subject, _, text in findings:
+            log.warning("%s: %s", subject, text)
+        try:
+            self._venue.prepare(instrument)
+        except VenueError as error:
+            return f"leverage and margin mode cannot be set: {error}"
+        return next((each.text for each in findings if each.verdict == "unsafe"), "")
 
     def _yield_to_successor(self) -> None:
         """Raise ReplacedError if another executor has reported since this one did.
@@ -195,6 +225,6 @@ def _problem_of(driver: Driver) -> str:
 def _difference_of(driver: Driver) -> str:
     """Return a lasting difference between book and venue, or an empty string."""
     state = driver.state
-    is_open = all(line.opened_at for line in state.lines.values())
-    lasting = (each for each, rounds in state.differences.items() if rounds > 1 or not is_open)
+    found = (each for each in state.differences if each.halts)
+    lasting = (each for each in found if each in state.lasting or not state.lines[each.instrument].opened_at)
     return next((f"{each.instrument}: {each.text}; run `quorum reconcile`" for each in lasting), "")

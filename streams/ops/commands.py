@@ -24,6 +24,7 @@ from quorum.schemas.events.control import (
     TradeConfirmed,
     TradeDeclined,
     TradeRequested,
+    WriteOffRequested,
 )
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lifecycle import BookChangeRefused
@@ -82,6 +83,9 @@ def wait_for_effect(kafka: Kafka, event: Command, seq: int, until: float) -> Out
             outcome = Outcome(seq=seq, taken_seq=view.seq or 0, stopped=view.stopped)
             if outcome.is_processed and isinstance(event, KillSwitchPulled):
                 outcome = msgspec.structs.replace(outcome, left=_remaining(kafka, view))
+            elif outcome.is_processed and isinstance(event, WriteOffRequested):
+                held = not _desk_refusal(kafka, event, seq) and positions_of(kafka, view.book).get(event.instrument)
+                outcome = msgspec.structs.replace(outcome, left=(f"{held:f} {event.instrument}",) if held else ())
             if (outcome.is_processed and not outcome.left) or time.monotonic() >= until:
                 return _answered(kafka, event, outcome) if outcome.is_processed else outcome
             watcher.follow(POLL_S)

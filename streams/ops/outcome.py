@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 
 from quorum.schemas.base import Event
-from quorum.schemas.events.control import Command, KillSwitchPulled, TradeRequested, TradeWithdrawn
+from quorum.schemas.events.control import Command, KillSwitchPulled, TradeRequested, TradeWithdrawn, WriteOffRequested
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
@@ -25,7 +25,7 @@ class Outcome(msgspec.Struct, frozen=True):
     stopped: str = ""
     """Why the desk processes no entries; empty if it does."""
     left: tuple[str, ...] = ()
-    """Positions and orders that the kill switch has not yet closed or canceled."""
+    """Positions and orders that the kill switch or a write-off has not yet closed or canceled."""
     decided: str = ""
     """What risk has approved of a trade, or that it awaits confirmation."""
 
@@ -62,21 +62,25 @@ class Outcome(msgspec.Struct, frozen=True):
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
         kind, book, after = type(event).__name__, event.key, f"after {wait_s:g} s"
         entry = f"{kind} is journal entry {self.seq:,} of {book}"
+        is_kill = isinstance(event, KillSwitchPulled)
+        direct = " (but a real account's executor closes what has a stop)" if is_kill else ""
         match self.status:
             case "refused":
                 return f"{kind} for {book} was refused: {self.refused}"
             case "sent":
                 return (
                     f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; it takes "
-                    "effect once a sequencer runs: check `quorum status`"
+                    f"effect once a sequencer runs{direct}: check `quorum status`"
                 )
             case "journaled":
                 why = f"has stopped ({self.stopped})" if self.stopped else f"is at entry {self.taken_seq:,} {after}"
-                return f"{entry}, but its desk {why}: nothing has changed yet; if it is urgent, act at the venue"
+                return (
+                    f"{entry}, but its desk {why}: nothing has changed yet{direct}; if it is urgent, act at the venue"
+                )
             case "closing":
                 return (
                     f"{entry} and was processed, but still open {after}: {', '.join(self.left)}; watch "
-                    "`quorum status`, and close what remains at the venue"
+                    "`quorum status`; close what remains at the venue, or see `quorum control write-off --help`"
                 )
             case "done":
                 return f"{entry}, and {self._effect(event)}"
@@ -84,6 +88,8 @@ class Outcome(msgspec.Struct, frozen=True):
     def _effect(self, event: Command) -> str:
         if isinstance(event, KillSwitchPulled):
             return "all orders and positions are closed"
+        if isinstance(event, WriteOffRequested):
+            return f"the book holds no {event.instrument}"
         if isinstance(event, TradeWithdrawn):
             return "in effect; an entry may still fill until the venue has canceled it"
         effect = self.decided or "in effect"

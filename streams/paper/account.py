@@ -30,14 +30,21 @@ from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.control import BookChangeRequested
-from quorum.schemas.events.execution import CancelRequested, FundingPaid, OrderAnswer, OrderRequested, ends_order
+from quorum.schemas.events.execution import (
+    CancelRequested,
+    FundingPaid,
+    OrderAnswer,
+    OrderRequested,
+    ReleaseRequested,
+    ends_order,
+)
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.streams.desk.progress import part_key, processed
 from quorum.streams.paper.state import Offsets, PaperState
 
-Order = OrderRequested | CancelRequested
+Order = OrderRequested | CancelRequested | ReleaseRequested
 Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
 """Maximum number of entries kept while the desk is behind. Later ones are read again once it catches up."""
@@ -221,7 +228,7 @@ class PaperBook:
 
     def _execute(self, orders: Iterable[Order]) -> None:
         for order in orders:
-            if not self._is_real:
+            if not (self._is_real or isinstance(order, ReleaseRequested)):  # only a real book writes off
                 submit = isinstance(order, OrderRequested)
                 self._queue_answers(self.exchange.submit(order) if submit else self.exchange.cancel(order))  # type: ignore[arg-type]
             del self._orders[order.id]

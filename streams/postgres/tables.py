@@ -42,6 +42,7 @@ TABLES: dict[str, tuple[type[Event], ...]] = {
         control.BookPaused,
         control.BookResumed,
         control.KillSwitchPulled,
+        control.WriteOffRequested,
         control.RulesChanged,
     ),
 }

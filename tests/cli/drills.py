@@ -23,9 +23,8 @@ REMEDIES = {
         quorum drill restart executor; quorum reconcile drill.yaml""",
     "broken-invariant": f"""
         if quorum reconcile drill.yaml; then exit 1; fi
-        echo '    other_holdings: {{BTC/USDT@drill: 0.5}}' >>drill.yaml
-        if quorum reconcile drill.yaml; then exit 1; fi
-        {APPLY}; quorum drill restart executor; quorum reconcile drill.yaml; {RESUME}""",
+        quorum control write-off drill BTC/USDT@drill --price 50000 {WAIT}
+        until quorum reconcile drill.yaml; do :; done; {RESUME}""",
     "loss": f"quorum control kill drill --reason drill --yes {WAIT}",
     "open-breaker": RESUME,
     "waiting-trade": f"""

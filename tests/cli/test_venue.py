@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from decimal import Decimal
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
@@ -12,12 +13,13 @@ import yaml
 from msgspec.structs import replace
 from typer.testing import CliRunner, Result
 
+from quorum.agents.executor.state import sealed
 from quorum.cli.main import app
 from quorum.connectors.testvenue.binance.spot import BinanceSpot
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.testvenue.faults import Faults
-from quorum.connectors.testvenue.server import serve
+from quorum.connectors.testvenue.server import Response, serve
 from quorum.connectors.venues import credentials
 from quorum.connectors.venues.credentials import Credentials, credentials_of
 from quorum.connectors.venues.opening import ADAPTERS, open_venue
@@ -25,11 +27,11 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError, SecretError, VenueError
 from quorum.schemas.venue import Access
-from quorum.streams.executor.checks import disagreement
+from quorum.streams.executor.checks import check_holdings, disagreement
 from quorum.streams.executor.worker import require_safe
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
-from tests.connectors.venues.rig import PRICE, SPOT
+from tests.connectors.venues.rig import PRICE, SPOT, Rig
 from tests.streams.accounts import KEYS, LIMITS, REAL_BOOK, with_account
 
 BOOK = parse_book(REAL_BOOK)
@@ -85,11 +87,36 @@ def test_the_operators_word_counts_only_if_the_venue_does_not_say(monkeypatch: p
     venue = DirectVenue(Engine([SPOT], {}))
     venue.engine.can_withdraw = True
     with pytest.raises(VenueError, match="can withdraw funds"):
-        require_safe(BOOK, "test", venue, cannot_withdraw=True)
+        require_safe(venue, cannot_withdraw=True)
     monkeypatch.setattr(venue, "access", lambda: Access(can_trade=None, can_withdraw=None, clock_skew_ms=None))
-    require_safe(BOOK, "test", venue, cannot_withdraw=True)
+    require_safe(venue, cannot_withdraw=True)
     with pytest.raises(VenueError, match="--key-cannot-withdraw"):
-        require_safe(BOOK, "test", venue, cannot_withdraw=False)
+        require_safe(venue, cannot_withdraw=False)
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "line"), [("", 1, "unsafe  key"), ("--key-cannot-withdraw", 0, "ok      key")]
+)
+def test_a_testnet_without_sapi_needs_the_operators_word(options: str, code: int, line: str, tmp_path: Path) -> None:
+    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine.set_price(SPOT.instrument, PRICE)
+    wire = BinanceSpot(engine, Faults(engine))
+    with serve(lambda request: Response(404, "") if "/sapi" in request.path else wire.answer(request)) as url:
+        result = run(tmp_path, f"venue check --url {url} {options}")
+    assert (result.exit_code, f"{line}: the venue does not say whether it can withdraw" in result.stdout) == (
+        code,
+        True,
+    )
+
+
+def test_check_advises_nothing_against_a_running_books_position_and_stop() -> None:
+    venue = DirectVenue(Engine([SPOT], {"USDT": BOOK.cash, "BTC": Decimal(1)}))
+    venue.engine.set_price(SPOT.instrument, PRICE)
+    stop = replace(Rig(venue.engine, venue.faults, venue).order("sell", 1, stop=4000), id=sealed(BOOK.name, "a" * 32))
+    (undeclared,) = (each for each in check_holdings(BOOK, "test", venue, [SPOT]) if each.verdict != "ok")
+    assert "close" not in undeclared.text
+    venue.place([stop])
+    assert {each.verdict for each in check_holdings(BOOK, "test", venue, [SPOT])} == {"ok"}
 
 
 def test_a_key_goes_only_to_its_own_exchange_and_never_in_the_clear() -> None:

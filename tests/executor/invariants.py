@@ -7,11 +7,14 @@ from collections.abc import Sequence
 from decimal import Decimal
 
 from quorum.agents.rules.money import total
+from quorum.agents.rules.order import SIGN
 from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import (
+    EXTERNAL,
+    FundingPaid,
     OrderAccepted,
     OrderAnswer,
     OrderFilled,
@@ -21,21 +24,38 @@ from quorum.schemas.events.execution import (
 )
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.venue import TradeReport
 from tests.executor.world import PLENTY, World
 
 ZERO = Decimal(0)
 OUTSIDERS = ("web_", "autoclose-")
 
 
+def is_foreign(engine: Engine, trade: TradeReport) -> bool:
+    return engine.orders[int(trade.venue_order)].placement.id.startswith(OUTSIDERS)
+
+
+def change_of(trade: TradeReport) -> Decimal:
+    """Return by how much a trade changes the account's holding."""
+    in_coin = trade.fee if trade.instrument.startswith(f"{trade.fee_currency}/") else ZERO
+    return SIGN[trade.side] * trade.quantity - in_coin
+
+
 def owned(world: World, key: str) -> Decimal:
-    """Return the position at the venue, without what is not the book's or has been written off."""
-    dust = sum(e.quantity for e in world.fills if type(e) is PositionAdjusted and (e.key, e.reason) == (key, "dust"))
-    return world.engine.position(key) - world.account.other_holdings.get(key, ZERO) + dust
+    """Return what the book's orders have traded at the venue, less what others have closed or it has written off."""
+    engine = world.engine
+    held = total(change_of(each) for each in engine.fills if each.instrument == key and not is_foreign(engine, each))
+    for event in world.fills:
+        if type(event) is PositionAdjusted and event.key == key and event.reason != "fee":
+            held += event.quantity
+        elif type(event) is OrderFilled and event.key == key and event.order.startswith(EXTERNAL):
+            held += SIGN[event.side] * event.quantity
+    return held
 
 
 def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
     """Return whether stops cover a position up to a size, except what may be watched, or it is being closed."""
-    held, market = owned(world, key), world.engine.markets[key]
+    held, market = owned(world, key), world.markets[key]
     side = "sell" if held > 0 else "buy"
     closing = [o for o in world.engine.resting.values() if (o.placement.instrument, o.placement.side) == (key, side)]
     if any(order.placement.order_type == "market" or order.triggered for order in closing):
@@ -43,17 +63,23 @@ def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
     bare = min(abs(held), up_to) - sum(order.left for order in closing if order.placement.order_type == "stop")
     if any(o.placement.instrument == key and o.placement.side != side for o in world.engine.resting.values()):
         bare -= abs(held) / 30  # a tenth of the smallest of three stops, while the entry is filling
-    return bare < market.lot_size or (market.kind == "spot" and _is_dust(world, key, bare / _lots(world, key)))
+    is_too_small = bare / _lots(world, key) < max(market.lot_size, market.min_quantity) and world.has_changed(key)
+    return (
+        bare < market.lot_size
+        or is_too_small
+        or (market.kind == "spot" and _is_dust(world, key, bare / _lots(world, key)))
+    )
 
 
 def _lots(world: World, key: str) -> int:
-    """Return the number of entries that have filled since a spot position was last flat, at least 1."""
+    """Return the number of entries that have filled since the position was last flat, at least 1."""
     held, entries = ZERO, set()
+    opening = {order.id for order in world.orders if isinstance(order, OrderRequested) and not order.reduce_only}
     for event in world.fills:
         if event.key == key and isinstance(event, OrderFilled | PositionAdjusted):
-            side = getattr(event, "side", "")
+            side = event.side if isinstance(event, OrderFilled) else None
             held += -event.quantity if side == "sell" else event.quantity
-            if side == "buy":
+            if side and held * SIGN[side] > 0 and event.order in opening:
                 entries.add(event.order)
             elif not held:
                 entries.clear()
@@ -61,8 +87,8 @@ def _lots(world: World, key: str) -> int:
 
 
 def _is_dust(world: World, key: str, quantity: Decimal) -> bool:
-    market = world.engine.markets[key]
-    return (quantity - market.lot_size) * world.engine.quotes[key].bid < 2 * market.min_notional
+    market, price = world.markets[key], world.engine.tape[key][-1].price
+    return (quantity - market.lot_size) * price < 2 * max(market.min_notional, market.min_quantity * price)
 
 
 def check_agreement(world: World) -> None:
@@ -70,18 +96,38 @@ def check_agreement(world: World) -> None:
     check_lives(world.orders, world.fills)
     check_placements(world.orders, world.fills, world.engine)
     _check_accounts(world)
-    differences = world.written(DifferenceFound)
+    differences = [found for found in world.written(DifferenceFound) if found.halts]
+    is_taken = any(fill.order.startswith(EXTERNAL) for fill in world.written(OrderFilled))
     for found in differences:
+        if world.has_outsiders and found.about in ("position", "stop"):
+            continue
         assert found.about == "stop", f"false halt: {found.text}"
-        assert _most_failed_stops(world) >= 3, f"false halt: {found.text}"
+        is_too_small = "minimum" in found.text and world.has_changed(found.key)
+        assert is_too_small or _most_failed_stops(world) >= 3, f"false halt: {found.text}"
     is_halted = any(event.rule == "invariant" for event in world.written(BreakerTripped))
     alerts = [
-        event.text for event in world.written(AlertRaised) if event.severity == "critical" and event.key != "book"
+        event.text
+        for event in world.written(AlertRaised)
+        if event.severity == "critical" and event.key != "book" and not world.has_changed(event.key)
     ]
-    if any(order.filled and order.placement.id.startswith(OUTSIDERS) for order in world.engine.orders.values()):
-        assert is_halted, "someone else's trade did not halt the book"
-    else:
-        assert len(alerts) == len(differences), f"false halt: {alerts}"
+    if is_taken:
+        assert is_halted, "someone else closed the position, and the book was not halted"
+    elif not world.has_outsiders:
+        assert is_halted <= bool(differences), f"false halt: {world.written(AlertRaised)[-1].text}"
+        assert len(alerts) == sum(not world.has_changed(found.key) for found in differences), f"false halt: {alerts}"
+
+
+def check_ownership(world: World) -> None:
+    """Check that no trade of the owner's is the book's, and that no exit, stop or target traded more than it held."""
+    assert not any(fill.order.startswith(EXTERNAL) for fill in world.written(OrderFilled)), "booked the owner's trade"
+    requests = {order.id: order for order in world.orders if isinstance(order, OrderRequested)}
+    started = {event.id: requests[event.order] for event in world.written(PlacementStarted)}
+    held = dict.fromkeys(world.markets, ZERO)
+    for trade in (each for each in world.engine.fills if not is_foreign(world.engine, each)):
+        request = started[world.engine.orders[int(trade.venue_order)].placement.id]
+        held[trade.instrument] += change_of(trade)
+        is_beyond = request.reduce_only and held[trade.instrument] * SIGN[trade.side] > 0
+        assert not is_beyond, f"the book's {request.role} traded what is the owner's"
 
 
 def _most_failed_stops(world: World) -> int:
@@ -121,10 +167,15 @@ def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: En
     for name, count in Counter(started[order.placement.id] for order in ours).items():
         assert count == 1 or requests[name].reduce_only, "an entry was placed twice"
     owners = {str(order.number): started[order.placement.id] for order in ours}
-    traded = Counter((owners.get(t.venue_order, "external"), t.side, t.quantity, t.price) for t in engine.fills)
+    own = (trade for trade in engine.fills if trade.venue_order in owners)
+    traded = Counter((owners[t.venue_order], t.side, t.quantity, t.price) for t in own)
     filled = [event for event in fills if isinstance(event, OrderFilled)]
-    booked = Counter((e.order.partition("/")[0], e.side, e.quantity, e.price) for e in filled)
+    booked = Counter((e.order, e.side, e.quantity, e.price) for e in filled if not e.order.startswith(EXTERNAL))
     assert traded == booked, f"fills differ: lost {traded - booked}, invented {booked - traded}"
+    foreign = [trade for trade in engine.fills if trade.venue_order not in owners]
+    for fill in (each for each in filled if each.order.startswith(EXTERNAL)):
+        alike = (each for each in foreign if (each.side, each.price) == (fill.side, fill.price))
+        assert any(fill.quantity <= each.quantity for each in alike), f"{fill.id} is nobody else's trade"
 
 
 def _check_accounts(world: World) -> None:
@@ -132,10 +183,26 @@ def _check_accounts(world: World) -> None:
     for index, key in enumerate(world.markets):
         assert portfolio.quantity(index) == owned(world, key), f"positions differ in {key}"
     for event in world.written(PositionAdjusted):
-        assert event.reason == "fee" or _is_dust(world, event.key, -event.quantity), "more than dust was written off"
+        assert event.reason != "dust" or _is_dust(world, event.key, -event.quantity), "more than dust was written off"
     for change in world.written(PositionChanged):
         assert change.reason != "dust" or not change.quantity, "a part of a position was written off"
-    rates = {engine.markets[world.key].quote: Decimal(1), engine.fee_in: engine.fee_price}
-    gained = total((engine.account.balances.get(c, ZERO) - world.opening.get(c, ZERO)) * rates[c] for c in rates)
-    gained -= total(position.cost for position in engine.account.positions.values())
+    rates = {world.markets[world.key].quote: Decimal(1), engine.fee_in: engine.fee_price}
+    if any(is_foreign(engine, trade) for trade in engine.fills) or world.has_transfers:
+        gained = _gained_by_own_trades(world, rates)
+    else:
+        gained = total((engine.account.balances.get(c, ZERO) - world.opening.get(c, ZERO)) * rates[c] for c in rates)
+        gained -= total(position.cost for position in engine.account.positions.values())
+    for event in world.written(PositionAdjusted):
+        gained -= event.quantity * event.price * world.markets[event.key].multiplier * (event.reason == "write_off")
     assert portfolio.state.cash - PLENTY == gained, f"cash differs: {portfolio.state.cash - PLENTY}, {gained}"
+
+
+def _gained_by_own_trades(world: World, rates: dict[str, Decimal]) -> Decimal:
+    """Return the book's cash flow in an account that it shares. Its share of funding and of others' trades is taken."""
+    gained = -total(event.amount for event in world.written(FundingPaid))
+    for trade in (each for each in world.engine.fills if not is_foreign(world.engine, each)):
+        notional = SIGN[trade.side] * trade.quantity * trade.price * world.markets[trade.instrument].multiplier
+        gained -= notional + trade.fee * rates.get(trade.fee_currency, ZERO)
+    for fill in (each for each in world.written(OrderFilled) if each.order.startswith(EXTERNAL)):
+        gained -= SIGN[fill.side] * fill.quantity * fill.price * world.markets[fill.key].multiplier + fill.fee
+    return gained

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from msgspec import json
 from msgspec.structs import replace
 
+from quorum.agents.executor.messages import Kill
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.testvenue.faults import FAULTS, Call, Fault, Faults
@@ -28,7 +29,8 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementChanged
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Driver
-from tests.executor.invariants import check_agreement, is_protected, owned
+from tests.executor.invariants import OUTSIDERS, check_agreement, check_ownership, is_foreign, is_protected, owned
+from tests.executor.others import Owner, change_rules
 from tests.executor.world import ACCOUNT, KINDS, PLENTY, Clock, KilledError, World, market_of
 from tests.simulation.hostile import random_exits
 
@@ -37,6 +39,10 @@ CALM_BOUND_S = 15
 """Longest time without a stop while nothing fails; see docs/executor.md."""
 RECOVERY_BOUND_S = 5 + 5 + CALM_BOUND_S
 """The same after the last failure: the time to send, these markets' `in_flight_s`, and the bound above."""
+REOPENING_S = 60
+"""Time that is added to these bounds after a suspension or a delisting."""
+OWNER_S = 5
+"""The same if the owner trades meanwhile, since a resting stop may have made that trade."""
 TRADING_S = 150
 CENT = Decimal("0.01")
 
@@ -66,8 +72,10 @@ class _FreezingVenue(DirectVenue):
 
 
 class Session:
-    def __init__(self, seed: int, *, exits: bool = False, collars: bool = False) -> None:
-        """With `exits`, votes open the positions, and the desk manages them. `collars` limit the entries."""
+    def __init__(self, seed: int, *, exits: bool = False, collars: bool = False, others: bool = False) -> None:
+        """With `exits`, votes open the positions, and the desk manages them. `collars` limit the entries. With
+        `others`, the owner uses the account too, or the venue changes its rules, or both.
+        """
         random = self.random = Random(seed)
         kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
         markets = [market_of(kind, base) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
@@ -77,6 +85,8 @@ class Session:
         self.engine = Engine(markets, balances, self.clock, fee_in=fee_in, unique_ids="none")
         for market in markets:
             self.engine.set_price(market.instrument, Decimal(100), Decimal(100) + CENT)
+        self.counts: Counter[str] = Counter()
+        self.is_stormy = self.is_thin = self.has_tiny_fills = False
         self.wire = _Wire(self.engine, seed=seed)
         venue = _FreezingVenue(self.engine, self.wire)
         self.wire.meanwhile, venue.may_freeze = self._meanwhile, self._may_freeze
@@ -98,10 +108,16 @@ class Session:
         self.world = World(self.engine, venue, self.clock.advance, account, **book)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
         self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
+        self.world.has_outsiders = self.has_outsiders = self.has_outsiders and not others
         self.has_tiny_fills = self.is_thin and random.random() < 0.4
-        self.is_stormy = False
         self.zombies: list[tuple[Driver, Callable[[], object]]] = []
-        self.counts: Counter[str] = Counter()
+        self.owner, self.markets = Owner(self.world, random, self.counts), markets
+        rates = random.choice(((0.2, 0.0), (0.0, 0.02), (0.2, 0.02))) if others else (0.0, 0.0)
+        self.owner_rate, self.change_rate = rates
+        self.closed_at = dict.fromkeys(self.world.markets, 0)
+        """When the venue last did not trade an instrument."""
+        self.read_until = dict.fromkeys(self.world.markets, 0)
+        """Up to when an executor had time to read an instrument's trades."""
         self.troubled_at = 0
         self.bare: dict[str, list[tuple[int, Decimal]]] = {}
         """Times at which a position had a size that its stops have not covered since."""
@@ -116,21 +132,28 @@ class Session:
                 self._set_weather(is_stormy=random.random() < 0.5)
             if random.random() < self.trade_rate:
                 self._trade()
+            if self.change_rate and random.random() < self.change_rate:
+                change_rules(world, random.choice(self.markets), random, self.counts)
             self._pass_a_second()
         self._set_weather(is_stormy=False)
         self.is_thin = False
         world.journal()
-        for _ in range(RECOVERY_BOUND_S + 2):
+        for _ in range(RECOVERY_BOUND_S + 2 + (REOPENING_S if any(self.closed_at.values()) else 0)):
             self._pass_a_second()
-        if self.has_tiny_fills and not self.has_outsiders:
+        if self.has_tiny_fills and not (self.has_outsiders or self.change_rate):
             self._crash()
         world.tell(KillSwitchPulled, "book", operator="ann")
+        assert world.driver
+        world.driver.submit(Kill(self.clock.now))
         world.run(10)
         world.run(80, 10)
+        self._write_off_the_rest()
         check_agreement(world)
         if not self.has_outsiders:
+            check_ownership(world)
             assert not world.desk.orders.state.working, "an order never ended"
-            assert not self.engine.resting, "an order was left at the venue"
+            resting = (order.placement.id for order in self.engine.resting.values())
+            assert all(name.startswith(OUTSIDERS) for name in resting), "an order was left at the venue"
             assert not any(owned(world, key) for key in world.markets), "the kill switch left a position"
         lost = sum(event.status == "lost" for event in world.written(PlacementChanged))
         self.counts.update(orders=len(self.engine.orders), fills=len(world.written(OrderFilled)), lost=lost)
@@ -139,6 +162,34 @@ class Session:
         self.counts.update("adds" for approval in world.written(TradeApproved) if approval.adds_to)
         if self.collar_bps:
             self._check_collars(Decimal(self.collar_bps) / 10_000)
+
+    def _write_off_the_rest(self) -> None:
+        """Check that the kill switch has left only what the venue does not let anyone close, and write that off."""
+        world = self.world
+        for key in filter(world.has_changed, world.markets):
+            market, held = self.engine.markets.get(key), abs(owned(world, key))
+            if market and market.status == "trading":
+                rules, bid = world.markets[key], self.engine.quotes[key].bid
+                least = max(rules.min_quantity, rules.min_notional / bid * Decimal("1.2") * (rules.kind == "spot"))
+                assert held < least + rules.lot_size, f"the kill switch left {held} {key}"
+                if not held:
+                    continue
+            if market is None:
+                self._forget_unlisted_trades(key)
+            world.write_off(key, 3)
+            self.counts["write-offs"] += 1
+            world.run(10)
+            world.run(80, 10)
+
+    def _forget_unlisted_trades(self, key: str) -> None:
+        """Drop the trades of the last moments before a delisting from the venue's books: nobody can read them."""
+        booked = {fill.id.rpartition("/")[2] for fill in self.world.written(OrderFilled)}
+        since = self.read_until[key]
+        for trade in [each for each in self.engine.fills if each.instrument == key and each.at >= since]:
+            if trade.id not in booked:
+                self.engine.fills.remove(trade)
+                self.world.has_transfers = True
+                self.counts["trades lost in a delisting"] += not is_foreign(self.engine, trade)
 
     def _check_collars(self, collar: Decimal) -> None:
         """Check every fill of an entry against the last price at the entry's approval."""
@@ -183,7 +234,7 @@ class Session:
             return
         terms: dict[str, Any] = {"max_quantity": Decimal(random.randint(60, 3000)) / 1000}
         if random.random() < 0.5:
-            terms["limit_price"] = round(float(self.engine.quotes[key].bid) + random.uniform(-0.3, 0.3), 2)
+            terms["limit_price"] = round(float(self.engine.tape[key][-1].price) + random.uniform(-0.3, 0.3), 2)
         self.world.want(target, key, **({} if target == "flat" else terms))
 
     def _move(self) -> None:
@@ -210,12 +261,15 @@ class Session:
     def _pass_a_second(self) -> None:
         world, random, struck = self.world, self.random, self.wire.struck.total()
         self._move()
+        if self.owner_rate and random.random() < self.owner_rate:
+            self.owner.act()
         if self._strikes("kills", 0.01):
             world.driver = None
         if world.driver is None:
             self.troubled_at = self.clock.now
             if not self.is_stormy or random.random() < 0.5:
-                world.restart()
+                with suppress(VenueError):
+                    world.restart()
         elif self.zombies and random.random() < 0.2:
             self._wake_zombie()
         if self._strikes("resends", 0.02):
@@ -250,11 +304,22 @@ class Session:
     def _check_stops(self) -> None:
         now = self.clock.now
         for key in self.world.markets:
+            if key not in self.engine.markets or self.engine.markets[key].status != "trading":
+                self.closed_at[key] = now
+            elif (
+                now - max(self.troubled_at, self.closed_at[key] + REOPENING_S * NS_PER_S) > RECOVERY_BOUND_S * NS_PER_S
+            ):
+                self.read_until[key] = now - CALM_BOUND_S * NS_PER_S
+            if now - self.closed_at[key] <= REOPENING_S * NS_PER_S:
+                self.bare[key] = []
+                continue
             sizes = [*self.bare.get(key, ()), (now, abs(owned(self.world, key)))]
             since = sizes[0][0]
             self.bare[key] = [(at, size) for at, size in sizes if not is_protected(self.world, key, size)]
             is_calm = since - self.troubled_at > RECOVERY_BOUND_S * NS_PER_S
             bare_s = (now - max(since, self.troubled_at)) / NS_PER_S
-            assert bare_s <= (CALM_BOUND_S if is_calm else RECOVERY_BOUND_S), f"{key} has had no stop for {bare_s} s"
+            bound_s = CALM_BOUND_S if is_calm else RECOVERY_BOUND_S
+            is_excused = bound_s < bare_s <= bound_s + OWNER_S and self.owner.has_traded(key, since)
+            assert bare_s <= bound_s or is_excused, f"{key} has had no stop for {bare_s} s"
             for name, seconds in (("calm" if is_calm else "recovery", bare_s), ("any", (now - since) / NS_PER_S)):
                 self.longest_s[name] = max(self.longest_s[name], seconds)

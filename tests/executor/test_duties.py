@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor import ledger
+from quorum.agents.executor.state import sealed
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.base import NS_PER_S
@@ -255,10 +256,11 @@ def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
     assert [fill.order for fill in case.written(OrderFilled)] == ["second"]
 
 
-def test_an_unknown_order_blocks_entries_but_neither_stops_nor_exits() -> None:
+def test_an_order_that_the_log_lacks_blocks_entries_but_neither_stops_nor_exits() -> None:
     case = Case().long()
     case.engine.cancel(case.engine.orders[2])
-    case.engine.submit([replace(case.engine.orders[1].placement, id="theirs", order_type="limit", limit_price=D(50))])
+    forgotten = replace(case.engine.orders[1].placement, id=sealed("book", "0" * 32))
+    case.engine.submit([replace(forgotten, order_type="limit", limit_price=D(50))])
     case.restart()
     case.order("second")
     case.run(11)
@@ -310,10 +312,10 @@ def test_comparing_shows_missed_fills_and_differences_and_changes_nothing() -> N
     case = Case().long()
     case.driver = None
     case.order("unsent")
-    case.move(89)
-    case.engine.account.balances["BTC"] += 1
+    case.move(89, "1")
+    case.engine.account.balances["BTC"] -= 1
     found, missed = compare("book", case.account, case.venue, case.topics.read(), case.engine.clock)
-    assert [each.text for each in found] == ["the book holds 0, the venue 1"]
+    assert [each.text for each in found] == ["the book holds 1, the venue 0"]
     assert [event.order for event in missed if isinstance(event, OrderFilled)] == ["stop"]
     assert len(case.engine.orders) == 2
 

@@ -167,10 +167,12 @@ def test_trading_goes_on_after_the_venue_has_turned_requests_away(rig: Rig, worl
     assert_long(world)
 
 
-def test_a_liquidation_or_manual_trade_is_booked_as_external(rig: Rig, world: World) -> None:
+def test_a_liquidation_or_a_close_by_hand_is_booked_as_external(rig: Rig, world: World) -> None:
     buy(world)
     if rig.market.kind == "spot":
-        rig.engine.trade_manually(rig.instrument, "buy", Decimal(1))
+        for order in rig.engine.open_orders():
+            rig.engine.cancel(order)
+        rig.engine.trade_manually(rig.instrument, "sell", Decimal(2))
     rig.engine.liquidate(rig.instrument)
     world.run(30, 5)
     assert world.written(OrderFilled)[-1].order.startswith("external/")

@@ -8,7 +8,6 @@ import pytest
 
 from quorum.schemas.venue import Placement
 from tests.agents.builders import BTC
-from tests.executor.invariants import owned
 from tests.executor.test_duties import Case
 
 
@@ -20,6 +19,10 @@ def case(request: pytest.FixtureRequest) -> Case:
     case.engine.unique_ids = "none"
     case.order()
     return case
+
+
+def owned(case: Case, key: str) -> Decimal:
+    return case.held() - case.account.other_holdings[key]
 
 
 def forget(case: Case, orders: int, fills: int) -> None:

@@ -7,7 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
-from quorum.agents.executor import life, protection, reports, trades
+from quorum.agents.agent import NEVER
+from quorum.agents.executor import life, markets, protection, reports, trades
+from quorum.agents.executor.messages import ReadMarkets
+from quorum.agents.executor.wishes import Rank, Wish
 from tests.executor.simulation import Session
 from tests.executor.world import Topics
 
@@ -21,6 +24,10 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "stops are only watched": lambda p: p.setattr(protection, "_rest", lambda *_: ()),
     "an exit does not wait for the stops": lambda p: p.setattr(protection, "_has_room", lambda *_: True),
     "small lots are left alone": lambda p: p.setattr(protection, "_settle_small_lots", lambda *_: None),
+    "the owner's trades are the book's": lambda p: p.setattr(trades, "_taken", lambda _, trade: trade.quantity),
+    "the rules are read only once": lambda p: p.setattr(
+        markets, "wish", lambda _: Wish(Rank.POLL, ReadMarkets(), NEVER)
+    ),
     "nobody is fenced": lambda p: p.setattr(Topics, "is_fenced", False),
 }
 
@@ -38,6 +45,19 @@ def test_sessions_keep_every_invariant(first: int) -> None:
     assert all(counts[name] for name in ("fills", "faults", "kills", "zombies", "lost", "resends"))
 
 
+@pytest.mark.parametrize("first", [0, 30])
+def test_sessions_with_an_owner_and_a_changing_venue_keep_every_invariant(first: int) -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(first, first + 30):
+        session = Session(seed, others=True)
+        try:
+            session.run()
+        except AssertionError as error:
+            pytest.fail(f"{error}; see `python -m benchmarks.executor --others --first {seed} --seeds 1`")
+        counts += session.counts
+    assert all(counts[name] for name in ("owner's trades", "owner's coins", "venue's lot size", "write-offs"))
+
+
 def test_a_seed_always_writes_the_same_log() -> None:
     one, other = Session(1), Session(1)
     one.run()
@@ -50,7 +70,7 @@ def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.Monke
     MUTATIONS[name](monkeypatch)
     with pytest.raises(AssertionError):  # noqa: PT012
         for seed in range(300):
-            Session(seed).run()
+            Session(seed, others="owner" in name or "rules" in name).run()
 
 
 def test_a_stop_does_not_close_the_lot_of_a_slice_that_filled_unseen() -> None:

@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from decimal import Decimal
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from quorum.agents.executor.messages import Request
 from quorum.agents.pipeline import Desk
 from quorum.connectors.testvenue.engine import Engine
@@ -13,7 +15,7 @@ from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.control import TradeRequested, WriteOffRequested
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
@@ -86,7 +88,11 @@ class World:
     ) -> None:
         self.engine, self.venue, self.advance, self.account = engine, venue, advance, account
         self.markets = {market.instrument: market for market in venue.markets()}
+        """The strictest rules that each instrument has had."""
         self.key = next(iter(self.markets))
+        self.has_outsiders = self.has_transfers = False
+        """Whether others may trade against the book's position, and whether money was paid in or out."""
+        self._changed: set[str] = set()
         self.opening = dict(engine.account.balances)
         self.orders: list[Request] = []
         self.fills: list[Event] = []
@@ -102,7 +108,8 @@ class World:
         self.last_prices: dict[str, Decimal] = {}
         """The desk's last price at each approval."""
         risk = {"manual_trades": True} | book.pop("risk", {})
-        self.desk = Desk(make_book(instruments, models=book.pop("models", 0), cash=str(PLENTY), risk=risk, **book))
+        settings = make_book(instruments, models=book.pop("models", 0), cash=str(PLENTY), risk=risk, **book)
+        self.desk = Desk(replace(settings, accounts={"x": account}))
         for minutes in range(4, 0, -1):
             for key in self.markets:
                 price = float(engine.quotes[key].bid)
@@ -119,8 +126,32 @@ class World:
     def want(self, target: str, key: str = "", **terms: Any) -> None:
         """Have the desk go long, short or flat."""
         key = key or self.key
-        self.tell(TradeTicked, key, price=float(self.engine.quotes[key].bid), size=1.0)
+        self.tell(TradeTicked, key, price=float(self.engine.tape[key][-1].price), size=1.0)
         self.tell(TradeRequested, "book", operator="ann", instrument=key, target=target, **terms)
+
+    def change(self, key: str = "", **rules: Any) -> None:
+        """Have the venue change an instrument's rules, delist it, or list it again."""
+        key, engine = key or self.key, self.engine
+        self._changed.add(key)
+        strictest = self.markets[key]
+        if rules.get("status") == "delisted":
+            engine.delist(key)
+            return
+        engine.markets[key] = replace(engine.markets.get(key, strictest), **rules)
+        if key not in engine.quotes:
+            engine.set_price(key, engine.tape[key][-1].price)
+        raised = (name for name in ("lot_size", "min_quantity", "min_notional") if name in rules)
+        self.markets[key] = replace(strictest, **{name: max(rules[name], getattr(strictest, name)) for name in raised})
+
+    def has_changed(self, key: str) -> bool:
+        return key in self._changed
+
+    def transfer(self, currency: str, amount: Decimal | int) -> None:
+        self.has_transfers = True
+        self.engine.account.post(self.engine.now(), "deposit", currency, Decimal(amount))
+
+    def write_off(self, key: str = "", price: int = 0) -> None:
+        self.tell(WriteOffRequested, "book", operator="ann", instrument=key or self.key, price=Decimal(price))
 
     def _decide(self, event: Event) -> None:
         decided = self.desk.apply(event)

@@ -26,6 +26,7 @@ from quorum.schemas.events.control import (
     TradeDeclined,
     TradeRequested,
     TradeWithdrawn,
+    WriteOffRequested,
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, ReviewRequested
@@ -80,6 +81,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (TradeDeclined, ORDER | {"confirmation": "c"}),
     (TradeRequested, ORDER | {"instrument": BTC, "target": "flat"}),
     (TradeWithdrawn, ORDER | {"request": "r"}),
+    (WriteOffRequested, ORDER | {"instrument": BTC, "price": Decimal(0)}),
     (TextAccepted, ORDER | {"text": "t"}),
     (TextRejected, ORDER | {"text": "t"}),
     (ReviewRequested, ORDER),

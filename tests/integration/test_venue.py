@@ -86,7 +86,8 @@ def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kaf
         reconcile = partial(session.command, "reconcile", "real", "--url", session.url)
         session.wait_for("book and venue agree", lambda: "real and test agree" in reconcile().stdout)
         session.stop(successor)
-        engine.trade_manually(SPOT.instrument, "buy", Decimal(1))
+        engine.cancel(*engine.open_orders())
+        engine.account.balances["BTC"] = Decimal(0)
         differing = session.command("reconcile", str(session.path), "--url", session.url)
         assert (differing.returncode, "what to do" in differing.stdout) == (1, True)
         assert "no stop rests at the venue for" in differing.stdout
@@ -200,8 +201,8 @@ def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: 
 
 def test_a_report_says_whether_its_problem_is_a_difference(kafka: Kafka, venue: DirectVenue) -> None:
     as_desk(kafka, BOOK, BookChanged)
-    expects_coins = with_account(BOOK, other_holdings={SPOT.instrument: Decimal(1)})
-    with _running(VenueExecutor(kafka, expects_coins, "test", venue, Health("test"), SteadyClock()).run):
+    venue.engine.account.balances["BTC"] = Decimal(1)
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, Health("test"), SteadyClock()).run):
         wait_for(lambda: "has_difference=True" in str(topics.newest_report(kafka, "real", "test")))
     assert "has_difference=False" in str(topics.newest_report(kafka, "real", "test")), "it has stopped"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from decimal import Decimal
 from pathlib import Path
@@ -26,6 +26,7 @@ from quorum.schemas.events.decisions import Target
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import QuoteTicked
+from quorum.schemas.venue import Market
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from tests.connectors.venues.rig import PRICE, SPOT
@@ -39,13 +40,17 @@ NO_BACKLOG = "from quorum.streams.journal import sequencer; sequencer.BEHIND_NS 
 class VenueSession(Session):
     """Workers and a venue. `on_order` is called after the venue has taken an order, before it responds."""
 
-    def __init__(self, kafka: Kafka, folder: Path) -> None:
+    live: subprocess.Popen[bytes]
+
+    def __init__(self, kafka: Kafka, folder: Path, markets: Sequence[Market] = (SPOT,)) -> None:
         super().__init__(kafka, folder, NO_BACKLOG)
+        instruments = [{"id": market.instrument, "shortable": False} for market in markets]
         self.path = folder / "real.yaml"
-        self.path.write_text(yaml.safe_dump(REAL_BOOK))
+        self.path.write_text(yaml.safe_dump(REAL_BOOK | {"instruments": instruments}))
         self.books, self.book = [self.path], load_book(self.path)
-        self.engine = Engine([SPOT], {"USDT": self.book.cash})
-        self.engine.set_price(SPOT.instrument, PRICE)
+        self.engine = Engine(markets, {"USDT": self.book.cash})
+        for market in markets:
+            self.engine.set_price(market.instrument, PRICE)
         self._dialect = BinanceSpot(self.engine, Faults(self.engine))
         self.on_order: Callable[[], object] = lambda: None
         self.order_requests = 0
@@ -71,11 +76,11 @@ class VenueSession(Session):
         command = [sys.executable, "-m", "quorum.cli", *arguments]
         return subprocess.run(command, env=self.environment(), capture_output=True, text=True, check=False)
 
-    def trade(self, target: Target) -> int:
+    def trade(self, target: Target, instrument: str = SPOT.instrument) -> int:
         """Ask the book for a position, and return when that was, in ns."""
         stop = None if target == "flat" else float(PRICE * Decimal("0.9"))
         fields = envelope(self.book.name, "trade", "test")
-        request = TradeRequested(**fields, instrument=SPOT.instrument, target=target, stop_price=stop)
+        request = TradeRequested(**fields, instrument=instrument, target=target, stop_price=stop)
         self.send_unchanged(request)
         return request.observed_at
 
@@ -93,24 +98,15 @@ def as_desk(kafka: Kafka, book: Book, kind: type[Event], **fields: Any) -> None:
 
 
 @contextmanager
-def trading(kafka: Kafka, folder: Path) -> Iterator[VenueSession]:
+def trading(kafka: Kafka, folder: Path, markets: Sequence[Market] = (SPOT,)) -> Iterator[VenueSession]:
     """Run the venue and `quorum live`, whose paper executor must keep out, and give the book a price."""
-    session = VenueSession(kafka, folder)
+    session = VenueSession(kafka, folder, markets)
     with serve(session.answer) as session.url, closing(session):
-        session.start("live")
+        session.live = session.start("live")
         session.wait_for_clocks(session.book)
         now, price = time.time_ns(), float(PRICE)
-        session.send_unchanged(
-            QuoteTicked(
-                id="q",
-                key=SPOT.instrument,
-                occurred_at=now,
-                observed_at=now,
-                bid=price,
-                ask=price,
-                bid_size=9.0,
-                ask_size=9.0,
-            )
-        )
+        quote: dict[str, Any] = {"bid": price, "ask": price, "bid_size": 9.0, "ask_size": 9.0}
+        for key in session.engine.markets:
+            session.send_unchanged(QuoteTicked(id=f"q/{key}", key=key, occurred_at=now, observed_at=now, **quote))
         session.wait_until_processed(session.book)
         yield session

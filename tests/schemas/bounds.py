@@ -61,7 +61,7 @@ NUMBERS = {
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
-        EquityMarked.gross_exposure PositionAdjusted.price""",
+        EquityMarked.gross_exposure PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price""",
     "above zero": """
         BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
@@ -110,7 +110,7 @@ NUMBERS = {
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
         TradeClosed.return_pct Neighbour.return_pct""",
     "money": """
-        AccountReconciled.balance TradeClosed.pnl
+        AccountReconciled.balance AccountReconciled.other_holding OtherHoldingChanged.quantity TradeClosed.pnl
         OrderFilled.fee Clamp.value FundingPaid.amount PositionAdjusted.quantity
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
@@ -174,7 +174,7 @@ MULTILINE = {
         TradeConfirmed.reason ScheduleEnded.reason
         TradeRejected.reason TextAccepted.reason TextRejected.reason RecordRefused.reason
         BookChangeRequested.reason BookRetirementRequested.reason BookChangeRefused.reason Vote.ignored
-        TradeRequested.reason TradeWithdrawn.reason""",
+        TradeRequested.reason TradeWithdrawn.reason WriteOffRequested.reason""",
 }
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
@@ -214,6 +214,7 @@ MAY_BE_EMPTY = """
     PromotionRequested.reason PromotionRequested.deployment PromotionRequested.signature
     DemotionRequested.reason DemotionRequested.deployment DemotionRequested.signature
     CandidateScored.objection ModelStageChanged.version ModelStageChanged.reason ModelStageChanged.operator
+    WriteOffRequested.reason WriteOffRequested.deployment WriteOffRequested.signature
     TradeWithdrawn.reason TradeWithdrawn.deployment TradeWithdrawn.signature
     TradeProposed.request TradeApproved.request TradeRejected.request ConfirmationRequested.request"""
 

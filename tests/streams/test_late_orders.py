@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.schemas.events.execution import OrderAccepted
+from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRequested
 from quorum.streams.desk.progress import processed
-from quorum.streams.paper.account import Order, PaperBook
+from quorum.streams.paper.account import PaperBook
 from tests.replay.venue import COIN, book_of, cancel, describe, frame_of, ns, order, sent, trade
 
 
-def answers_to(*sent_at: tuple[float, Order]) -> list[str]:
+def answers_to(*sent_at: tuple[float, OrderRequested | CancelRequested]) -> list[str]:
     """Return the outcomes of orders decided at the first of ten trades, one a minute, at 101, 102 and so on.
 
     Each order comes with the second at which it was sent.

@@ -130,8 +130,8 @@ class RemoteVenue(DirectVenue):
 
         return self._call("place", place)
 
-    def _ask(self, call: Call, action: Callable[[], T]) -> T:
-        return self._call(call, lambda: DirectVenue._ask(self, call, action))
+    def _ask(self, call: Call, action: Callable[[], T], instrument: str = "") -> T:
+        return self._call(call, lambda: DirectVenue._ask(self, call, action, instrument))
 
     def _call(self, call: Call, action: Callable[[], T]) -> T:
         kernel = self._kernel

@@ -242,7 +242,7 @@ class Binance(Dialect):
         own, tick, least = self.listing(market), text(market.tick_size), text(max(market.min_quantity, market.lot_size))
         return own | {
             "symbol": symbol_of(market),
-            "status": "TRADING",
+            "status": "TRADING" if market.status == "trading" else "BREAK",
             "baseAsset": market.base,
             "quoteAsset": market.quote,
             "baseAssetPrecision": 8,
@@ -251,6 +251,7 @@ class Binance(Dialect):
             "filters": [
                 {"filterType": "PRICE_FILTER", "minPrice": tick, "maxPrice": "10000000", "tickSize": tick},
                 {"filterType": "LOT_SIZE", "minQty": least, "maxQty": "90000000000", "stepSize": text(market.lot_size)},
+                {"filterType": "MARKET_LOT_SIZE", "minQty": "0", "maxQty": text(market.max_quantity), "stepSize": "0"},
                 *own["filters"],
             ],
         }

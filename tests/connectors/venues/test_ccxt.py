@@ -184,10 +184,10 @@ def test_a_pair_locks_the_coins_once_and_is_cancelled_together(rig: Rig) -> None
 
 @futures
 def test_a_short_is_liquidated_at_the_price_that_its_leverage_implies(rig: Rig) -> None:
-    rig.venue.prepare()
+    rig.venue.prepare(rig.venue.instruments[0])
     rig.place(rig.order("sell"))
     rig.place(stop := rig.order(stop=7000, reduce_only=True))
-    rig.venue.prepare()  # as after a restart
+    rig.venue.prepare(rig.venue.instruments[0])  # as after a restart
     rig.move(5976)
     holdings = rig.venue.holdings()
     assert holdings.positions == {rig.instrument: -2}

@@ -30,7 +30,7 @@ def test_reading_the_account_places_nothing(rig: Rig) -> None:
     assert rig.venue.quote(rig.instrument) == rig.engine.quotes[rig.instrument]
     assert not rig.venue.access().can_withdraw
     assert rig.venue.holdings().positions == {rig.instrument: 0}
-    assert (rig.venue.open_orders(), rig.venue.find(rig.order()), rig.engine.orders) == ([], None, {})
+    assert (rig.venue.open_orders(rig.instrument), rig.venue.find(rig.order()), rig.engine.orders) == ([], None, {})
 
 
 def test_a_fill_is_reported_exactly(rig: Rig) -> None:
@@ -53,11 +53,11 @@ def test_a_limit_order_rests_fills_in_part_and_is_cancelled(rig: Rig) -> None:
     order = rig.order(limit=4900)
     report = rig.place(order)
     rig.move(4890, depth=1)
-    assert [(each.id, each.filled) for each in rig.venue.open_orders()] == [(order.id, Decimal(1))]
+    assert [(each.id, each.filled) for each in rig.venue.open_orders(rig.instrument)] == [(order.id, Decimal(1))]
     for _ in range(2):
         rig.venue.cancel(order, report.venue_order)
         assert rig.state(order) == ("canceled", 1)
-    assert rig.venue.open_orders() == []
+    assert rig.venue.open_orders(rig.instrument) == []
 
 
 def test_a_stop_keeps_its_id_and_leads_to_its_trades(rig: Rig) -> None:
@@ -69,7 +69,7 @@ def test_a_stop_keeps_its_id_and_leads_to_its_trades(rig: Rig) -> None:
     rig.venue.cancel(first, rig.place(first).venue_order)
     assert rig.state(first) == ("canceled", 0)
     rig.place(stop)
-    assert [each.id for each in rig.venue.open_orders()] == [stop.id]
+    assert [each.id for each in rig.venue.open_orders(rig.instrument)] == [stop.id]
     rig.move(4899)
     assert rig.state(stop) == ("filled", 2)
     sales = [trade.venue_order for trade in rig.venue.trades(rig.instrument, start) if trade.side == "sell"]

@@ -1,0 +1,99 @@
+"""Follows the venue's rules as they change, and lets go of a position that an operator has written off.
+
+Trouble with one instrument stays with it: the book is not halted, and the other instruments trade on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from quorum.agents.agent import NEVER
+from quorum.agents.executor.ledger import end, report, write
+from quorum.agents.executor.messages import ReadMarkets
+from quorum.agents.executor.state import RECONCILE_NS, RULES_NS, Difference, Line, State
+from quorum.agents.executor.wishes import Rank, Wish
+from quorum.agents.rules.money import plain
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.events.execution import OrderCanceled, PositionAdjusted
+from quorum.schemas.venue import Market
+
+LIMITS = ("lot_size", "tick_size", "min_quantity", "max_quantity", "min_notional")
+WRITE_OFF = "If it is gone for good, run `quorum control write-off`."
+
+
+def delisted(instrument: Instrument) -> Market:
+    """Return the market of an instrument that the venue does not list, with what its history needs to be booked."""
+    return Market(
+        instrument=instrument.id,
+        kind=instrument.kind,
+        base="",
+        quote="",
+        lot_size=instrument.lot_size,
+        tick_size=instrument.tick_size,
+        multiplier=instrument.multiplier,
+        status="delisted",
+    )
+
+
+def wish(state: State) -> Wish:
+    """Return the next read of the rules: first thing after a refusal, every minute while stuck, otherwise rarely."""
+    if state.markets_at <= state.now:
+        return Wish(Rank.RECHECK, ReadMarkets())
+    closed = (line for line in state.lines.values() if line.market.status != "trading" or line.failing_since)
+    is_stuck = any(line.position or line.orders for line in closed)
+    return Wish(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else RULES_NS))
+
+
+def on_markets(state: State, listed: Sequence[Market]) -> None:
+    """Take the venue's rules. What failed under the old ones is tried again at once."""
+    known = {market.instrument: market for market in listed}
+    for key, line in state.lines.items():
+        old, new = line.market, known.get(key) or replace(line.market, status="delisted")
+        if new == old:
+            continue
+        changes = [f"{name} {plain(getattr(new, name))}" for name in LIMITS if getattr(new, name) != getattr(old, name)]
+        if changes and line.is_listed:
+            advice = "Stops and exits follow it. Run `quorum venue check`, or entries may be rejected."
+            report(state, Difference("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
+        line.market, line.forgotten = new, line.forgotten if line.is_listed else None
+        line.doubt()
+        state.round, state.reconcile_at = [], 0
+        for order in line.orders.values():
+            order.failures = order.unplaced = order.retry_at = 0
+    state.markets_read_at, state.markets_at = state.now, NEVER
+
+
+def trouble(state: State, line: Line) -> Iterator[Difference]:
+    """Yield what keeps an instrument from trading."""
+    key, status = line.market.instrument, line.market.status
+    if status != "trading":
+        advice = f"Its stops and exits wait, and the other instruments trade on. {WRITE_OFF}"
+        yield Difference("market", key, f"the venue has {status} it", advice, halts=False)
+    elif _is_silent(state, line):
+        advice = f"Check its position and its stop at the venue; the executor's log has the error. {WRITE_OFF}"
+        yield Difference("market", key, "the venue does not answer questions about it", advice, halts=False)
+    elif line.entry_ban:
+        advice = "Nothing is opened in it. Run `quorum venue check`."
+        yield Difference("market", key, line.entry_ban, advice, halts=False)
+
+
+def _is_silent(state: State, line: Line) -> bool:
+    return 0 < line.failing_since < state.now - RECONCILE_NS
+
+
+def release(state: State, line: Line) -> None:
+    """Write the position off, once its orders have left the venue and their trades are booked, or cannot be."""
+    request = next(iter(line.releases.values()))
+    unknown = (
+        each for each in state.lasting if each.instrument == request.instrument and each.kind in ("order", "trades")
+    )
+    is_stuck = not line.is_listed or _is_silent(state, line) or any(unknown)
+    if (line.live or not line.is_steady) and line.opened_at and not is_stuck:
+        return
+    change = {"quantity": plain(-line.position), "price": request.price, "reason": "write_off", "order": request.id}
+    write(state, PositionAdjusted, f"{request.id}/released", request.instrument, 0, cause=request.id, **change)
+    for order in list(line.orders.values()):
+        end(state, order, OrderCanceled, "written off")
+    line.forgotten, state.reconcile_at = None, 0

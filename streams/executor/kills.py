@@ -1,0 +1,41 @@
+"""Reads the kill switch straight from `control`, so that it works while the sequencer or the desk is down."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+from msgspec.structs import replace
+
+from quorum.agents.authority import MAX_AGE_NS, Authority
+from quorum.agents.executor.messages import Kill
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.topics import TOPIC_OF
+from quorum.streams.kafka.admin import deployment
+from quorum.streams.kafka.reading import read_own
+from quorum.streams.kafka.settings import Kafka
+
+MAX_POLL_RECORDS = 500
+
+
+class Kills:
+    """Follows the commands of all operators. A repeated kill is harmless: it closes only what was decided before it."""
+
+    def __init__(self, kafka: Kafka) -> None:
+        self._deployment = deployment(kafka)
+        self._consumer = Consumer(kafka.consumer("reader"))
+        self._consumer.assign([TopicPartition(kafka.name(TOPIC_OF[KillSwitchPulled]), 0, OFFSET_BEGINNING)])
+
+    def poll(self, book: Book, now: int) -> Iterator[Kill]:
+        """Yield the kills of the last hour that the book's desk would obey. Never waits."""
+        for message in self._consumer.consume(MAX_POLL_RECORDS, 0):
+            command = None if message.error() else read_own(message.value(), KillSwitchPulled)
+            if command is None or command.key != book.name or now - command.occurred_at > MAX_AGE_NS:
+                continue
+            is_for_here = not command.signature or command.deployment == self._deployment
+            if is_for_here and Authority(book).refuse(replace(command, observed_at=now)) is None:
+                yield Kill(min(command.occurred_at, now))
+
+    def close(self) -> None:
+        self._consumer.close()

@@ -1,0 +1,167 @@
+"""The account's owner trades, deposits and withdraws beside the book, through the real desk."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+from quorum.agents.executor.messages import Kill
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejected, OrderRequested
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.placements import OtherHoldingChanged
+from quorum.schemas.venue import Placement
+from tests.agents.builders import BTC
+from tests.executor.invariants import check_agreement, check_ownership
+from tests.executor.test_duties import Case, every_kind
+
+D = Decimal
+
+
+def long(kind: str = "spot", owners: int = 0) -> Case:
+    """Return a book that holds 2 with a stop at 90, beside the owner's holding."""
+    coins = owners if "spot" in kind else 0
+    case = Case(kind, coins, other_holdings={BTC: D(coins)})
+    if owners and not coins:
+        case.engine.trade_manually(BTC, "buy", D(owners))
+    case.want("long", max_quantity=D(2), stop_price=90.0)
+    case.run(3)
+    return case
+
+
+def status(case: Case) -> tuple[Any, ...]:
+    """Return the book's position, its stops at the venue, and the breaker that halts it."""
+    return case.desk.portfolio.quantity(0), case.stops(), case.desk.breakers.halts(0) or None
+
+
+def kill(case: Case) -> None:
+    case.tell(KillSwitchPulled, "book", operator="ann")
+    case.run(15)
+
+
+@every_kind
+@pytest.mark.parametrize("change", [-5, -2, -1, 3])
+@pytest.mark.parametrize("is_down", [False, True])
+def test_the_owners_trade_is_never_the_books(kind: str, change: int, is_down: bool) -> None:
+    case = long(kind, 5)
+    case.engine.trade_manually(BTC, "buy" if change > 0 else "sell", D(abs(change)))
+    if is_down:
+        case.restart()
+    case.run(130)
+    assert status(case) == (2, [(2, 90)], None)
+    assert [alert.severity for alert in case.written(AlertRaised)] == ["warning"] * (change < 0)
+    kill(case)
+    assert [case.held(), case.stops()] == [5 + change, []]
+    check_agreement(case)
+    check_ownership(case)
+
+
+@pytest.mark.parametrize("kind", ["spot", "perpetual", "margin"])
+def test_a_trade_beyond_the_owners_holding_closes_only_what_the_book_has(kind: str) -> None:
+    case = long(kind, 5)
+    case.engine.cancel(*case.engine.open_orders())
+    case.engine.trade_manually(BTC, "sell", D(6))
+    case.run(15)
+    assert status(case) == (1, [(1, 90)], "invariant")
+    if kind != "spot":
+        case.engine.trade_manually(BTC, "sell", D(4))
+        case.run(15)
+        assert status(case) == (0, [], "invariant")
+    kill(case)
+    assert case.held() == (0 if kind == "spot" else -3)
+
+
+@pytest.mark.parametrize("is_sold", [False, True])
+def test_deposits_withdrawals_and_resting_orders_do_not_halt_the_book(is_sold: bool) -> None:
+    case = long(owners=1)
+    case.transfer("BTC", 7)
+    case.transfer("USDT", -3000)
+    terms: dict[str, Any] = {"side": "buy", "order_type": "limit", "quantity": D(1), "limit_price": D(50), "send_by": 0}
+    case.engine.submit([Placement(id="0123456789abcdef" * 2, instrument=BTC, **terms)])
+    if is_sold:  # before any reconciliation has seen the deposit
+        case.engine.trade_manually(BTC, "sell", D(8))
+    case.run(130)
+    case.restart()
+    case.run(15)
+    assert status(case) == (2, [(2, 90)], None)
+    assert 1 + sum(each.quantity for each in case.written(OtherHoldingChanged)) == case.held() - 2
+    case.want("flat")
+    case.run(3)
+    case.want("long", max_quantity=D(1), stop_price=90.0)
+    case.run(3)
+    assert status(case) == (1, [(1, 90)], None)
+
+
+def test_a_change_of_the_balance_is_a_warning() -> None:
+    case = long()
+    case.transfer("USDT", -3000)
+    case.run(200)
+    assert [[alert.severity for alert in case.written(AlertRaised)], case.differences()] == [["warning"], ["balance"]]
+
+
+def test_a_withdrawal_of_the_books_coins_halts_it_until_they_are_written_off() -> None:
+    case = long(owners=1)
+    case.engine.cancel(*case.engine.open_orders())
+    case.transfer("BTC", -3)
+    case.run(80)
+    assert [status(case), "position" in case.differences()] == [(2, [], "invariant"), True]
+    cash = case.desk.portfolio.state.cash
+    case.write_off(price=100)
+    case.run(30)
+    assert [case.desk.portfolio.quantity(0), case.desk.portfolio.state.cash - cash] == [0, 200]
+    assert case.driver
+    assert [case.driver.state.differences, case.desk.orders.state.working] == [{}, {}]
+
+
+@pytest.mark.parametrize("kind", ["perpetual", "margin"])
+def test_no_entry_closes_the_owners_position(kind: str) -> None:
+    case = Case(kind)
+    case.run(5)
+    case.engine.trade_manually(BTC, "sell", D(5))
+    case.want("long", max_quantity=D(2), stop_price=90.0)
+    case.run(3)
+    assert ["owner" in case.written(OrderRejected)[0].reason, case.held()] == [True, -5]
+
+
+def test_the_book_pays_only_its_share_of_funding() -> None:
+    case = long("perpetual", 6)
+    case.driver = None
+    case.engine.pay_funding(BTC, D("0.01"))
+    case.advance(60)
+    case.engine.trade_manually(BTC, "sell", D(6))
+    case.advance(60)
+    case.engine.pay_funding(BTC, D("0.02"))
+    case.restart()
+    case.run(70)
+    assert [each.amount for each in case.written(FundingPaid)] == [2, 4]
+
+
+def forged(case: Case, order: str, quantity: int) -> None:
+    terms = {"side": "sell", "quantity": D(quantity), "price": D(100), "fee": D(0), "leaves_quantity": D(0)}
+    case.fills.append(OrderFilled(**case.envelope("forged") | terms, order=order))
+
+
+@every_kind
+@pytest.mark.parametrize("quantity", [2, 9])
+def test_a_false_fill_neither_takes_a_stop_away_nor_leads_to_a_trade(kind: str, quantity: int) -> None:
+    case = long(kind, 5)
+    forged(case, "nobody", quantity)
+    case.run(80)
+    case.restart()
+    kill(case)
+    assert [case.held(), case.stops(), set(case.differences())] == [7, [(2, 90)], {"stop"}]
+    assert case.driver
+    case.driver.submit(Kill(case.engine.clock()))
+    case.run(15)
+    assert [case.held(), case.stops()] == [5, []]
+
+
+def test_the_desk_does_not_book_a_trade_of_others_that_would_open_a_position() -> None:
+    case = long(owners=5)
+    case.driver = None
+    forged(case, "external/1", 3)
+    kill(case)
+    exits = [(order.side, order.quantity) for order in case.written(OrderRequested) if order.role == "exit"]
+    assert [status(case), exits] == [(2, [(2, 90)], "invariant"), [("sell", 2)]]

@@ -1,0 +1,214 @@
+"""The venue changes its rules, suspends or delists an instrument, or breaks an endpoint, while positions are open."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from functools import partial
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.agents.executor.messages import Kill
+from quorum.connectors.testvenue.direct import DirectVenue
+from quorum.connectors.testvenue.engine import Engine
+from quorum.schemas.errors import VenueError
+from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.execution import OrderRejected, PositionAdjusted
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
+from quorum.schemas.venue import Quote
+from tests.agents.builders import BTC, ETH
+from tests.connectors.venues.rig import Rig
+from tests.connectors.venues.rigs import RIGS
+from tests.executor.invariants import check_agreement, is_protected, owned
+from tests.executor.test_duties import every_kind
+from tests.executor.world import Clock, World, market_of
+
+D = Decimal
+
+
+class Case(World):
+    """A book that holds 2.345 of BTC and of ETH, with stops at 90."""
+
+    def __init__(self, kind: str = "spot") -> None:
+        clock = Clock()
+        engine = Engine([market_of(kind, base) for base in ("BTC", "ETH")], {"USDT": D(100_000)}, clock)
+        for key in engine.markets:
+            engine.set_price(key, D(100))
+        super().__init__(engine, DirectVenue(engine), clock.advance)
+        self.run(1)
+        for key in self.markets:
+            self.buy(key)
+
+    def buy(self, key: str) -> None:
+        self.want("long", key, max_quantity=D("2.345"), stop_price=90.0)
+        self.run(5)
+
+    def kill(self, seconds: int = 15) -> None:
+        self.tell(KillSwitchPulled, "book", operator="ann")
+        self.run(seconds)
+
+    def positions(self) -> list[Decimal]:
+        return [self.desk.portfolio.quantity(k) for k in (0, 1)]
+
+    def refusals(self) -> int:
+        return sum(change.status == "refused" for change in self.written(PlacementChanged))
+
+    def break_calls(self, *methods: str, key: str = "") -> None:
+        """Make calls fail, if they are about `key`."""
+
+        def broken(call: Callable[..., object], *arguments: object) -> object:
+            if key in str(arguments):
+                raise VenueError("broken")
+            return call(*arguments)
+
+        vars(self.venue).update({name: partial(broken, getattr(self.venue, name)) for name in methods})
+
+
+@pytest.fixture(params=[name for name in RIGS if not name.startswith("direct")])
+def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
+    with RIGS[request.param]() as rig:
+        yield rig
+
+
+def test_every_adapter_follows_a_new_lot_size_and_a_delisting(rig: Rig) -> None:
+    world = World(rig.engine, rig.venue, rig.wait)
+    market = rig.market
+    lot_size = max(D(1), 2 * market.lot_size)
+    world.want("long", max_quantity=lot_size + market.lot_size, stop_price=4900.0)
+    world.run(3)
+    world.change(lot_size=lot_size)
+    world.want("flat")
+    world.run(market.in_flight_s + 20, 2)
+    assert rig.engine.position(world.key) == market.lot_size
+    rig.engine.delist(world.key)
+    if market.kind != "future":  # these test venues need a market to answer
+        other = rig.engine.markets["ETH/USD@test"] = replace(market, instrument="ETH/USD@test", base="ETH")
+        rig.engine.quotes[other.instrument] = Quote(instrument=other.instrument, bid=D(1), ask=D(1))
+    assert rig.venue.markets() == []
+    assert rig.venue.holdings().balances
+
+
+def test_every_adapter_tells_the_client_id_of_a_trade(rig: Rig) -> None:
+    order = rig.order()
+    rig.place(order)
+    (trade,) = rig.venue.trades(rig.instrument, 0)
+    assert rig.venue.client_id(rig.instrument, trade.venue_order) == order.id
+
+
+@every_kind
+@pytest.mark.parametrize(
+    ("rules", "left"), [({"lot_size": D("0.01")}, D("0.005")), ({"tick_size": D(7)}, 0), ({"max_quantity": D(1)}, 0)]
+)
+def test_kill_closes_all_that_new_rules_allow(kind: str, rules: dict[str, Any], left: Decimal) -> None:
+    case = Case(kind)
+    case.change(BTC, **rules)
+    case.kill()
+    assert [case.engine.position(BTC), case.engine.position(ETH), case.refusals() <= 2] == [left, 0, True]
+    assert case.positions() == [0 if "spot" in kind else left, 0]
+
+
+@every_kind
+def test_a_resting_stop_outlasts_new_rules_and_its_successor_follows_them(kind: str) -> None:
+    case = Case(kind)
+    stops = list(case.engine.resting.values())
+    case.change(BTC, lot_size=D("0.01"), tick_size=D(4))
+    case.run(16 * 60, 10)
+    assert list(case.engine.resting.values()) == stops
+    assert [(each.about, each.halts) for each in case.written(DifferenceFound)] == [("market", False)]
+    case.engine.cancel(stops[0])
+    case.run(15)
+    assert [is_protected(case, BTC), case.refusals()] == [True, 0]
+
+
+def test_a_position_below_a_new_minimum_keeps_its_stop_and_is_not_dust() -> None:
+    case = Case()
+    case.change(BTC, min_notional=D(1000))
+    case.restart()
+    case.kill()
+    assert [case.positions(), case.written(PositionAdjusted), len(case.engine.resting)] == [[D("2.345"), 0], [], 1]
+
+
+@every_kind
+@pytest.mark.parametrize("trouble", ["delisted", "suspended", "silent"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_trouble_stays_with_its_instrument_which_can_be_written_off(kind: str, trouble: str, restarts: bool) -> None:
+    case = Case(kind)
+    if trouble == "silent":
+        case.break_calls("quote", "place", "cancel", "find", "open_orders", "trades", "funding", key=ETH)
+    else:
+        case.change(ETH, status=trouble)
+    if restarts:
+        case.restart()
+    case.run(16 * 60 if trouble == "suspended" else 300, 5)
+    assert [(alert.key, alert.severity) for alert in case.written(AlertRaised)] == [(ETH, "critical")]
+    case.want("flat", BTC)
+    case.run(5)
+    case.buy(BTC)
+    assert [len(case.engine.fills), is_protected(case, BTC)] == [4, True]
+    case.kill()
+    assert case.positions() == [0, D("2.345")]
+    case.write_off(ETH)
+    case.run(5)
+    case.restart()
+    case.run(20)
+    assert [case.positions(), case.desk.orders.state.working] == [[0, 0], {}]
+    case.tell(BookResumed, "book", operator="ann")
+    case.buy(BTC)
+    assert case.positions() == [D("2.345"), 0]
+
+
+@every_kind
+@pytest.mark.parametrize("trouble", ["delisted", "suspended"])
+def test_an_exit_waits_for_its_market_to_return(kind: str, trouble: str) -> None:
+    case = Case(kind)
+    case.change(ETH, status=trouble)
+    case.kill(300)
+    assert case.refusals() <= 14
+    case.change(ETH, status="trading")
+    case.run(75)
+    assert [case.positions(), case.engine.resting, case.written(OrderRejected)] == [[0, 0], {}, []]
+    check_agreement(case)
+
+
+@every_kind
+@pytest.mark.parametrize("method", ["markets", "quote", "open_orders", "trades", "funding", "holdings"])
+def test_kill_closes_although_a_read_is_broken(kind: str, method: str) -> None:
+    case = Case(kind)
+    case.break_calls(method)
+    case.run(70)
+    case.kill(40)
+    assert [owned(case, BTC), owned(case, ETH), len(case.engine.fills)] == [0, 0, 4]
+
+
+@every_kind
+def test_kill_closes_without_a_desk_and_spares_later_entries(kind: str) -> None:
+    case = Case(kind)
+    assert case.driver
+    kill = Kill(case.engine.clock())
+    case.driver.submit(kill)
+    for _ in range(12):
+        case.execute()
+        case.advance(1)
+    assert [owned(case, BTC), owned(case, ETH), case.engine.resting] == [0, 0, {}]
+    case.run(2)
+    case.buy(BTC)
+    case.driver.submit(kill)
+    case.run(30)
+    assert case.positions() == [D("2.345"), 0]
+    check_agreement(case)
+
+
+def test_a_write_off_takes_the_stop_from_a_working_venue_and_is_not_repeated() -> None:
+    case = Case("perpetual")
+    case.write_off(BTC, 95)
+    case.run(5)
+    assert [order.placement.instrument for order in case.engine.resting.values()] == [ETH]
+    case.buy(BTC)
+    case.orders += case.orders
+    case.restart()
+    case.run(80)
+    assert [case.positions(), case.engine.position(BTC)] == [[D("2.345")] * 2, D("4.69")]
+    check_agreement(case)

@@ -1,0 +1,57 @@
+"""A real book on Kafka, through ccxt, while its owner trades, the venue changes, and the desk dies."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from quorum.cli.live.control import NOT_YET
+from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
+from quorum.streams.executor.topics import history
+from quorum.streams.kafka.settings import Kafka
+from tests.connectors.venues.rig import SPOT
+from tests.integration.venues import trading
+from tests.patience import PATIENCE_S
+
+BTC, SOL = SPOT.instrument, "SOL/USDT@test"
+WAIT = "--wait", str(PATIENCE_S)
+
+
+def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_path: Path) -> None:
+    def has_written(kind: type) -> bool:
+        return any(isinstance(event, kind) for event in history(kafka, "real")[0])
+
+    with trading(kafka, tmp_path, [SPOT, replace(SPOT, instrument=SOL, base="SOL")]) as session:
+        engine, first = session.engine, session.executor()
+        session.wait_for("book and venue agree", lambda: has_written(AccountReconciled))
+        for key in (BTC, SOL):
+            session.trade("long", key)
+        session.wait_for("both have stops", lambda: len(engine.resting) == 2)
+        session.stop(first)
+        with engine.lock:
+            engine.account.balances["BTC"] += Decimal("0.5")
+            engine.trade_manually(BTC, "sell", Decimal("0.1"))
+            engine.delist(SOL)
+        session.executor()
+        session.wait_for("the owner's sale is noted", lambda: has_written(OtherHoldingChanged))
+        session.wait_for("the delisting is reported", lambda: has_written(DifferenceFound))
+        assert [order.left for order in engine.resting.values()] == [Decimal("0.01")]
+
+        engine.markets[BTC] = replace(SPOT, lot_size=Decimal("0.003"))
+        session.kill(session.live)
+        assert session.command("control", "kill", "real", "--yes", "--wait", "0").returncode == NOT_YET
+        session.wait_for("BTC is sold without a desk", lambda: engine.position(BTC) == Decimal("0.401"))
+
+        session.start("live")
+        session.wait_until_processed(session.book)
+        assert session.command("control", "write-off", "real", "ETH", "--price", "0", *WAIT).returncode == 2
+        assert session.command("control", "write-off", "real", SOL, "--price", "0", *WAIT).returncode == 0
+        assert session.command("control", "kill", "real", "--yes", *WAIT).returncode == 0
+        assert [(fill.side, fill.quantity) for fill in engine.fills[3:]] == [("sell", Decimal("0.009"))]
+        session.wait_until_processed(session.book)
+        assert session.command("export", "real", "--out", str(tmp_path / "run")).returncode == 0
+        audit = session.command("audit", str(tmp_path / "run"))
+        assert audit.returncode == 0, audit.stdout + audit.stderr
+    assert '"rule":"invariant"' not in (tmp_path / "run/log/risk-decisions.jsonl").read_text()

@@ -15,7 +15,6 @@ from math import isnan
 from pathlib import Path
 from typing import Any
 
-import numba
 import numpy as np
 from numba.core.errors import NumbaError
 
@@ -38,7 +37,8 @@ from quorum.agents.series.evaluate import (
 )
 from quorum.agents.series.graph import ALL, OWN, Graph, Input, Node, Wanted
 from quorum.connectors.files.cachefolder import cache_folder
-from quorum.strategies.translate import INNER, NO_TERMS, NotCompiledError, Translator
+from quorum.jit import numba
+from quorum.strategies.translate import INNER, NO_TERMS, NotCompiledError, Translator, checked
 
 WORTH_COMPILING = 100_000
 """Number of bars that a process interprets before it compiles their graph, unless that is cached."""
@@ -122,7 +122,7 @@ class Compiled:
         if numba.config.DISABLE_JIT:  # type: ignore[attr-defined]
             raise NotCompiledError("compiling is switched off")
         translator = Translator(self._digest)
-        scope: dict[str, Any] = {"__name__": __name__, "isnan": isnan, "Bar": Bar}
+        scope: dict[str, Any] = {"__name__": __name__, "isnan": isnan, "Bar": Bar, "checked": checked}
         helpers = _bar_at, invalid_term, may_follow, next_wanted
         scope |= {each.__name__: translator.twin(each) for each in helpers}
         for n, node in enumerate(self._graph.nodes):
@@ -165,6 +165,7 @@ class _Writer:
 
     Numba needs minutes for one long function, so each node is a small one, a step, and nodes of the same form share it.
     A node's row of the plan has its step, its timeframe, and the places in `state[k]` and `numbers` that the step uses.
+    The text contains nothing from a user's file: functions, records and fields go by their numbers.
     """
 
     def __init__(self, graph: Graph) -> None:
@@ -268,7 +269,8 @@ class _Writer:
         if node.is_number:
             yield f"{self._cell(own)} = {value}"
         else:
-            yield from (f"{self._cell(own, j)} = {value}.{field}" for j, field in enumerate(node.initial._fields))
+            yield f"record = checked({value}, Record{self._first_like(node)})"
+            yield from (f"{self._cell(own, j)} = record[{j}]" for j in range(len(node.initial)))
 
 
 def _instrument(each: Input) -> str:

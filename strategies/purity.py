@@ -1,7 +1,8 @@
 """Finds whatever could make a strategy file answer differently the second time, by reading its syntax.
 
 What passes can reach no clock, file, network or random number, and keeps no state that a snapshot would miss. This is
-no sandbox: a file can still use up memory or time.
+no sandbox: a file can still use up memory or time. A name is trusted to mean what it usually does only if the file
+binds it nowhere. What only values can show is left to `strategies.guards` and `strategies.load`.
 """
 
 from __future__ import annotations
@@ -10,8 +11,10 @@ import ast
 import builtins
 from collections.abc import Collection, Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
+from keyword import iskeyword
 
 STATE = "keep state in a named tuple, as a parameter of the rule"
+RECURSION = "calls itself, which may never end; use a loop"
 _BANNED: dict[tuple[type[ast.AST], ...], str] = {
     (ast.Global, ast.Nonlocal): f"a shared variable would be lost in a restart; {STATE}",
     (ast.Try, ast.TryStar, ast.With): "`try` and `with` could hide a failure; test the condition with `if`",
@@ -20,6 +23,15 @@ _BANNED: dict[tuple[type[ast.AST], ...], str] = {
     (ast.MatchClass,): "a class pattern can reach into objects; use `if`",
     (ast.Delete,): "`del` could hide state; remove it",
 }
+_KNOWN = frozenset(
+    """
+    Module FunctionDef ClassDef Return Assign AugAssign AnnAssign For While If Match Raise Assert Import ImportFrom Expr
+    Pass Break Continue BoolOp NamedExpr BinOp UnaryOp Lambda IfExp Dict ListComp DictComp GeneratorExp Compare Call
+    FormattedValue JoinedStr Constant Attribute Subscript Starred Name List Tuple Slice MatchValue MatchSingleton
+    MatchSequence MatchMapping MatchStar MatchAs MatchOr arg keyword alias
+    """.split()
+)
+"""The syntax that a file may use. Whatever a later Python adds is refused until somebody has thought about it."""
 _MODULES = {
     "time datetime calendar zoneinfo": "reads the clock; use bar.time, bar.hour or bar.weekday",
     "random secrets uuid": "is random, so no audit could repeat the rule",
@@ -35,14 +47,17 @@ _BUILTINS = {
     "id hash set frozenset": "differs from run to run",
 }
 _INTERNAL = ("_", "gi_", "cr_", "ag_", "tb_", "co_", "f_back", "f_code", "f_locals", "f_globals", "f_builtins")
+_REACHING = frozenset("format format_map function mro encode to_bytes".split())
+"""Attributes that read others by name, or lead to classes, codecs or bare functions. A test follows all others."""
 Problem = tuple[int, str]
 
 
 def problems(tree: ast.Module, modules: Mapping[str, Collection[str]], allowed: Collection[str]) -> list[Problem]:
     """Return each problem with its line. `modules` has the names that may be imported, `allowed` the built-ins."""
     found = [*_imports(tree, modules), *_names(tree, allowed), *_definitions(tree), *_recursion(tree)]
-    found += [*_places(tree), *_views(tree)]
-    found += [(getattr(node, "lineno", 0), reason) for node in ast.walk(tree) if (reason := _syntax(node))]
+    found += [*_records(tree), *_places(tree), *_views(tree)]
+    placed = (node for node in ast.walk(tree) if hasattr(node, "lineno"))  # the others are parts of these
+    found += [(node.lineno, reason) for node in placed if (reason := _syntax(node))]
     return sorted(set(found))
 
 
@@ -69,9 +84,8 @@ def _imports(tree: ast.Module, modules: Mapping[str, Collection[str]]) -> Iterat
             yield line, f"`{name}` cannot be imported from {module}; choose from {', '.join(sorted(modules[module]))}"
 
 
-def _names(tree: ast.Module, allowed: Collection[str]) -> Iterator[Problem]:
-    """Yield names that are reserved, or that nothing defines."""
-    known = {name for name in allowed if not name.startswith("__")}
+def _bindings(tree: ast.Module) -> Iterator[tuple[int, str, ast.AST]]:
+    """Yield each name that the file binds, in any scope, with its line and its syntax."""
     for node in ast.walk(tree):
         match node:
             case (
@@ -80,12 +94,34 @@ def _names(tree: ast.Module, allowed: Collection[str]) -> Iterator[Problem]:
                 | ast.FunctionDef(name=name)
                 | ast.ClassDef(name=name)
                 | ast.MatchAs(name=str(name))
+                | ast.MatchStar(name=str(name))
+                | ast.MatchMapping(rest=str(name))
                 | ast.alias(asname=str(name))
                 | ast.alias(name=name)
             ):
-                known.add(name.partition(".")[0])
-                if name.startswith("__"):
-                    yield node.lineno, f"`{name}` is reserved; choose another name"
+                yield node.lineno, name.partition(".")[0], node
+
+
+def _calls(tree: ast.Module, functions: str, method: str = "") -> Iterator[ast.Call]:
+    """Yield the calls of these built-in functions, and of this method, unless the file may have replaced them."""
+    bound = {name for _, name, _ in _bindings(tree)}
+    for node in ast.walk(tree):
+        match node:
+            case ast.Call(func=ast.Name(id=name)) if name in functions.split() and name not in bound:
+                yield node
+            case ast.Call(func=ast.Attribute(attr=name)) if name == method and name not in bound:
+                yield node
+
+
+def _names(tree: ast.Module, allowed: Collection[str]) -> Iterator[Problem]:
+    """Yield names that are reserved, or that nothing defines."""
+    known = {name for name in allowed if not name.startswith("__")}
+    for line, name, node in _bindings(tree):
+        known.add(name)
+        is_renamed = not isinstance(node, ast.alias) or node.asname
+        # Python reads letters of full width as plain ones, so a name can equal a keyword.
+        if name.startswith("__") or iskeyword(name) or (name in ("NamedTuple", "typing") and is_renamed):
+            yield line, f"`{name}` is reserved; choose another name"
     for node in ast.walk(tree):
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) and node.id not in known:
             otherwise = "is not available to a strategy" if hasattr(builtins, node.id) else "is not defined"
@@ -93,8 +129,8 @@ def _names(tree: ast.Module, allowed: Collection[str]) -> Iterator[Problem]:
 
 
 def _definitions(tree: ast.Module) -> Iterator[Problem]:
-    """Yield functions that could capture variables, classes that are more than fields, and names defined twice."""
-    sort_keys = [node.value for node in ast.walk(tree) if isinstance(node, ast.keyword) and node.arg == "key"]
+    """Yield functions that could capture variables and outlive them, and names defined twice."""
+    sort_keys = [x.value for call in _calls(tree, "sorted min max", "sort") for x in call.keywords if x.arg == "key"]
     top = [
         node for each in tree.body if not isinstance(each, ast.FunctionDef | ast.ClassDef) for node in ast.walk(each)
     ]
@@ -103,17 +139,25 @@ def _definitions(tree: ast.Module) -> Iterator[Problem]:
     for node in ast.walk(tree):
         if isinstance(node, ast.FunctionDef | ast.ClassDef | ast.Lambda) and node not in (*tree.body, *sort_keys):
             yield node.lineno, "a closure can hide state; define each function with `def` at the top of the file"
-        elif isinstance(node, ast.ClassDef) and not _is_record(node):
-            yield node.lineno, f"`{node.name}` could hide state; a class must be a NamedTuple with only fields"
         elif isinstance(node, ast.FunctionDef | ast.ClassDef):
             if node.name in names:
                 yield node.lineno, f"`{node.name}` is defined twice; rename or remove one"
             names.add(node.name)
 
 
-def _is_record(node: ast.ClassDef) -> bool:
-    bases = [ast.unparse(base).removeprefix("typing.") for base in node.bases]
-    return bases == ["NamedTuple"] and all(isinstance(each, ast.AnnAssign | ast.Expr) for each in node.body)
+def _records(tree: ast.Module) -> Iterator[Problem]:
+    """Yield classes that are more than a docstring and fields."""
+    for node in (each for each in tree.body if isinstance(each, ast.ClassDef)):
+        bases = [ast.unparse(base).removeprefix("typing.") for base in node.bases]
+        if bases != ["NamedTuple"] or node.keywords or node.decorator_list or not all(map(_is_field, node.body)):
+            yield node.lineno, f"`{node.name}` could hide state; a class must be a NamedTuple with only fields"
+
+
+def _is_field(statement: ast.stmt) -> bool:
+    match statement:
+        case ast.AnnAssign(target=ast.Name(id=name), simple=1):
+            return not name.startswith("_") and not any(isinstance(x, ast.NamedExpr) for x in ast.walk(statement))
+    return isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
 
 
 def _recursion(tree: ast.Module) -> Iterator[Problem]:
@@ -126,7 +170,7 @@ def _recursion(tree: ast.Module) -> Iterator[Problem]:
         TopologicalSorter(calls).prepare()
     except CycleError as error:
         name = error.args[1][0]
-        yield functions[name].lineno, f"`{name}` calls itself, which may never end; use a loop"
+        yield functions[name].lineno, f"`{name}` {RECURSION}"
 
 
 def _places(tree: ast.Module) -> Iterator[Problem]:
@@ -150,23 +194,26 @@ def _syntax(node: ast.AST) -> str:
     match node:
         case ast.Attribute(ctx=ast.Store()):
             return f"setting `{node.attr}` on an object would hide state; {STATE}"
-        case ast.Attribute(attr=name) if name != "_replace" and name.startswith((*_INTERNAL, "format", "mro")):
+        case ast.Attribute(attr=name) if name in _REACHING or (name.startswith(_INTERNAL) and name != "_replace"):
             return f"`.{name}` can reach into the interpreter, where later bars are; use only the rule's parameters"
         case ast.Compare() if any(map(_is_identity, node.ops, node.comparators)):
             return "`is` may differ for equal numbers; use `==`"
-    return next((reason for kinds, reason in _BANNED.items() if isinstance(node, kinds)), "")
+        case ast.Constant(value=bytes() | complex()):
+            return "bytes and complex numbers are not available to a strategy; use texts and floats"
+    kind = type(node).__name__
+    unknown = "" if kind in _KNOWN else f"this syntax ({kind}) is not available to a strategy"
+    return next((reason for kinds, reason in _BANNED.items() if isinstance(node, kinds)), unknown)
 
 
 def _is_identity(operator: ast.cmpop, right: ast.expr) -> bool:
-    return isinstance(operator, ast.Is | ast.IsNot) and ast.unparse(right) != "None"
+    return isinstance(operator, ast.Is | ast.IsNot) and not (isinstance(right, ast.Constant) and right.value is None)
 
 
 def _views(tree: ast.Module) -> Iterator[Problem]:
     """Yield views of a dict that are not used up at once. Combining one gives a set."""
     nodes = list(ast.walk(tree))
     used = [node.iter for node in nodes if isinstance(node, ast.For | ast.comprehension)]
-    calls = [node for node in nodes if isinstance(node, ast.Call) and len(node.args) == 1]
-    used += [node.args[0] for node in calls if ast.unparse(node.func) in ("sorted", "min", "max", "list", "tuple")]
+    used += [call.args[0] for call in _calls(tree, "sorted min max list tuple") if len(call.args) == 1]
     harmless = {node.func for node in used if isinstance(node, ast.Call)}
     for node in nodes:
         if isinstance(node, ast.Attribute) and node.attr in ("keys", "items") and node not in harmless:

@@ -1,14 +1,17 @@
-"""Translates the functions of a graph for numba, or says why compiled code might not equal plain Python."""
+"""Translates the functions of a graph for numba, or says why compiled code might not equal plain Python.
+
+A twin is built from the syntax tree that `strategies.purity` has seen, never from text.
+"""
 
 from __future__ import annotations
 
 import ast
+import builtins
 import inspect
 from collections.abc import Mapping
 from types import FunctionType, ModuleType
 from typing import Any
 
-import numba
 from numba.core import compiler, compiler_machinery, ir, types
 from numba.core.analysis import compute_use_defs
 from numba.core.typed_passes import NopythonTypeInference
@@ -18,7 +21,9 @@ from numba.extending import overload
 from quorum.agents.series.define import Want
 from quorum.agents.series.evaluate import USER_FILE, term
 from quorum.agents.series.graph import Wanted, is_record
-from quorum.strategies.load import BUILTINS, MODULES, guarded
+from quorum.jit import numba
+from quorum.strategies.guards import assignment, call_of, guarded, name_of
+from quorum.strategies.load import BUILTINS, MODULES, definition_of
 
 INNER: dict[str, Any] = {"no_cpython_wrapper": True, "no_cfunc_wrapper": True}
 """For functions that only compiled code calls: they compile sooner without an entry for Python."""
@@ -48,13 +53,13 @@ class Translator:
     def __init__(self, tag: str) -> None:
         """`tag` tells this graph's machine code from that of others in the same process."""
         self._tag = tag
-        self._twins: dict[FunctionType, Any] = {}
+        self._twins: dict[tuple[FunctionType, bool], Any] = {}
         self.reasons = [""]
         """The constant reasons in the functions. Compiled code passes their indexes."""
 
     def twin(self, function: Any, *, is_rule: bool = False) -> Any:
         """Return a function's twin. A rule's twin returns its answer as six floats, and its state or None."""
-        if function not in self._twins:
+        if (function, is_rule) not in self._twins:
             is_users = function.__code__.co_filename.startswith(USER_FILE)
             tree = _tree_of(function, is_users=is_users)
             parameters = inspect.signature(function).parameters
@@ -62,11 +67,13 @@ class Translator:
             scope = self._scope(function, tree, is_users=is_users)
             tree = _Rewriter(scope, records, self.reasons, is_rule=is_rule).rewritten(tree)
             scope |= {"__name__": __name__, "__answer__": _answer, "__term__": _term, "__number__": _number}
-            exec(compile(ast.unparse(tree), function.__name__, "exec"), scope)  # noqa: S102 - already loaded once
+            scope |= {"__checked__": checked, "__builtins__": {} if is_users else vars(builtins)}
+            program = compile(ast.Module([tree], []), "<twin>", "exec", dont_inherit=True, optimize=0)
+            exec(program, scope)  # noqa: S102 - only defines the function
             made = scope[tree.name]
-            made.__defaults__, made.__qualname__ = function.__defaults__, f"{tree.name}_{len(self._twins)}_{self._tag}"
-            self._twins[function] = numba.njit(**OPTIONS, pipeline_class=_Strict if is_users else None)(made)
-        return self._twins[function]
+            made.__defaults__, made.__qualname__ = function.__defaults__, f"twin{len(self._twins)}_{self._tag}"
+            self._twins[function, is_rule] = numba.njit(**OPTIONS, pipeline_class=_Strict if is_users else None)(made)
+        return self._twins[function, is_rule]
 
     def _scope(self, function: FunctionType, tree: ast.FunctionDef, *, is_users: bool) -> dict[str, Any]:
         """Return the globals that a function reads, with twins in place of functions."""
@@ -92,7 +99,7 @@ class Translator:
 
 def _tree_of(function: FunctionType, *, is_users: bool) -> ast.FunctionDef:
     """Return a function's syntax without decorators, annotations and defaults."""
-    tree = ast.parse(inspect.getsource(function)).body[0]
+    tree = definition_of(function) if is_users else ast.parse(inspect.getsource(function)).body[0]
     if not isinstance(tree, ast.FunctionDef) or tree.args.kwonlyargs:
         raise NotCompiledError(f"{function.__name__} is not a plain function")
     tree.decorator_list, tree.returns, tree.args.defaults = [], None, []
@@ -119,39 +126,48 @@ class _Rewriter(ast.NodeTransformer):
             tree.body.append(ast.Return(None))
         self.visit(tree)
         if self._is_rule:
-            tree.body[:0] = ast.parse(f"__last__ = last; __state__ = {next(iter(self._records), None)}").body
-        return tree
+            state = name_of(next(iter(self._records))) if self._records else ast.Constant(None)
+            tree.body[:0] = assignment("__last__", name_of("last")), assignment("__state__", state)
+        return ast.fix_missing_locations(tree)
 
     def visit_Return(self, node: ast.Return) -> ast.Return:
         value = node.value or ast.Constant(None)
         return ast.Return(self._returned(value) if self._is_rule else self.visit(value))
 
-    def _returned(self, value: ast.expr, state: str = "") -> ast.expr:
+    def _returned(self, value: ast.expr, state: ast.expr | None = None) -> ast.expr:
         if isinstance(value, ast.IfExp):
             body, orelse = self._returned(value.body, state), self._returned(value.orelse, state)
             return ast.IfExp(self.visit(value.test), body, orelse)
         match value:
             case ast.Tuple(elts=[answer, remembered]) if self._records and not state:
-                return self._returned(answer, ast.unparse(self.visit(remembered)))
-        return _expression(f"__answer__({ast.unparse(self.visit(value))}, __last__), {state or '__state__'}")
+                return self._returned(answer, self.visit(remembered))
+        answer = call_of("__answer__", self.visit(value), name_of("__last__"))
+        return ast.Tuple([answer, state or name_of("__state__")], ast.Load())
 
     def visit_Call(self, node: ast.Call) -> ast.expr:
         self.generic_visit(node)
-        name, _, method = ast.unparse(node.func).partition(".")
-        kind: Any = self._records.get(name) if method == "_replace" else None if method else self._scope.get(name)
-        if not (isinstance(kind, type) and issubclass(kind, tuple)):
-            return node
-        fields, defaults = vars(kind)["_fields"], vars(kind)["_field_defaults"]
-        given = [*zip(fields, node.args, strict=False), *((each.arg, each.value) for each in node.keywords)]
-        texts = {field: f"{name}.{field}" if method else self._constant(defaults.get(field)) for field in fields}
-        texts |= {field: ast.unparse(value) for field, value in given}
-        if len(texts) > len(fields) or len(dict(given)) < len(node.args) + len(node.keywords) or (method and node.args):
-            raise NotCompiledError(f"`{ast.unparse(node)}` does not fit the fields of {kind.__name__}")
+        kind: Any
+        match node.func:
+            case ast.Name(id=name) if isinstance(self._scope.get(name), type) and hasattr(self._scope[name], "_fields"):
+                kind = self._scope[name]
+                defaults = kind._field_defaults
+                values: dict[Any, ast.expr] = {field: self._constant(defaults.get(field)) for field in kind._fields}
+                required = values.keys() - defaults.keys()
+            case ast.Attribute(value=ast.Name(id=name), attr="_replace") if name in self._records and not node.args:
+                kind, required = self._records[name], set()
+                record = call_of("__checked__", name_of(name), self._constant(kind))
+                values = {field: ast.Attribute(record, field, ast.Load()) for field in kind._fields}
+            case _:
+                return node
+        given = dict([*zip(values, node.args, strict=False), *((each.arg, each.value) for each in node.keywords)])
+        if not required <= given.keys() <= values.keys() or len(given) < len(node.args) + len(node.keywords):
+            raise NotCompiledError(f"line {node.lineno}: the values do not fit the fields of {kind.__name__}")
+        fields = list((values | given).values())
         if kind is not Want:
-            return _expression(f"{self._constant(kind)}({', '.join(f'__number__({x})' for x in texts.values())})")
-        terms = ", ".join(f"__term__({texts[field]})" for field in fields[1:-1])
-        reason = self._reason(dict(given).get("reason", ast.Constant("")))
-        return _expression(f"{self._constant(Wanted)}(__number__({texts['position']}), {terms}, {reason}.0)")
+            return ast.Call(self._constant(kind), [call_of("__number__", each) for each in fields], [])
+        terms = [call_of("__number__", fields[0]), *(call_of("__term__", each) for each in fields[1:-1])]
+        reason = self._reason(given.get("reason", ast.Constant("")))
+        return ast.Call(self._constant(Wanted), [*terms, ast.Constant(float(reason))], [])
 
     def _reason(self, node: ast.expr) -> int:
         if not isinstance(node, ast.Constant) or not isinstance(node.value, str):
@@ -159,14 +175,10 @@ class _Rewriter(ast.NodeTransformer):
         self._reasons.append(node.value)
         return len(self._reasons) - 1
 
-    def _constant(self, value: object) -> str:
+    def _constant(self, value: object) -> ast.expr:
         name = f"__constant{len(self._scope)}__"
         self._scope[name] = value
-        return name
-
-
-def _expression(text: str) -> ast.expr:
-    return ast.parse(text, mode="eval").body
+        return name_of(name)
 
 
 _term = numba.njit(**OPTIONS)(term)
@@ -185,6 +197,17 @@ def _compiled_answer(value: Any, last: Any) -> Any:
     if getattr(value, "instance_class", None) is Wanted:
         return lambda value, last: value
     return lambda value, last: Wanted(value * 1.0, 0.0, 0.0, 0.0, 0.0, NO_TERMS)
+
+
+def checked(record: Any, kind: type) -> Any:
+    """Return a record. Code that passes one of another kind does not compile. Only compiled."""
+    raise NotImplementedError
+
+
+@overload(checked, strict=False)
+def _compiled_checked(record: Any, kind: Any) -> Any:
+    is_of_kind = getattr(record, "instance_class", None) is kind.instance_class and isinstance(record, types.BaseTuple)
+    return (lambda record, kind: record) if is_of_kind else None
 
 
 @compiler_machinery.register_pass(mutates_CFG=False, analysis_only=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 
@@ -50,8 +51,9 @@ class Halt(NamedTuple):
     minutes: float | None = None
 
 
-class Check(NamedTuple):
-    """A decorated function."""
+@dataclass(frozen=True)
+class Check:
+    """A decorated function. It is no named tuple, whose `_replace` would let a file forge one."""
 
     role: Literal["risk_rule", "breaker"]
     function: Callable[..., object]

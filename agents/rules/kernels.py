@@ -11,7 +11,7 @@ from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 
-import numba
+from quorum.jit import numba
 
 _digests: dict[object, str] = {}
 """Digest of each compiled rule, including the rules that it calls."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import pairwise
-from math import inf, isfinite, isnan
+from math import copysign, inf, isfinite, isnan
 from operator import itemgetter
 from typing import Any, NamedTuple
 
@@ -253,7 +253,7 @@ def _checked(node: Node, last: Any, value: Any) -> Any:
         value = _record(node.name, last, value)
         before, first = last[0], value[0]
     elif isinstance(value, int | float):
-        before, first = last, (value := float(value))
+        before, first = last, (value := copysign(value, value))  # a new float, as in `_record`
     else:
         raise AnswerError(
             f"{node.name} returned a {type(value).__name__}; return a number, or give `last` a named tuple as default"
@@ -264,11 +264,12 @@ def _checked(node: Node, last: Any, value: Any) -> Any:
 
 
 def _record(name: str, last: Any, value: Any) -> Any:
+    """Return a record of new floats, as a snapshot gives them: `x in (math.nan,)` can tell one NaN from another."""
     kind = type(last)
     if type(value) is not kind:
         raise AnswerError(f"{name} returned a {type(value).__name__} in place of its {kind.__name__}")
     try:
-        return tuple.__new__(kind, map(float, value))
+        return tuple.__new__(kind, map(copysign, value, value))
     except (TypeError, ValueError):
         raise AnswerError(f"{kind.__name__} may hold only numbers; use `window` for past values") from None
 
@@ -279,8 +280,14 @@ def described(error: BaseException) -> str:
     while trace is not None:
         line = trace.tb_lineno if trace.tb_frame.f_code.co_filename.startswith(USER_FILE) else line
         trace = trace.tb_next
-    is_explained = isinstance(error, TypeError | ValueError) and str(error)
-    text = str(error) if is_explained else f"{type(error).__name__}: {error}".removesuffix(": ")
+    try:
+        text = str(error)
+    except (ValueError, RecursionError, MemoryError):  # it holds a number or a tuple that is too large to show
+        text = ""
+    if isinstance(error, MemoryError):
+        text = "it needs too much memory; keep its lists and texts short"
+    if not text or not isinstance(error, TypeError | ValueError):
+        text = f"{type(error).__name__}: {text}".removesuffix(": ")
     return f"line {line}: {text}" if line else text
 
 

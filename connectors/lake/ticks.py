@@ -14,12 +14,12 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-from numba import njit
 
 from quorum.connectors.archive.columns import Mask, faults
 from quorum.connectors.archive.folders import SCHEMAS
 from quorum.connectors.lake.kept import packed
 from quorum.connectors.lake.layout import RECORD_COLUMNS
+from quorum.jit import numba
 from quorum.schemas.base import Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
@@ -52,7 +52,7 @@ _OPTIONS: dict[str, Any] = {"cache": True, "nogil": True, "_nrt": False}
 
 def _kernel(function: Function) -> Function:
     """Compile a function without counting references to arrays, which would take as long as the parsing."""
-    return cast("Function", njit(**_OPTIONS)(function))
+    return cast("Function", numba.njit(**_OPTIONS)(function))
 
 
 class Parsed(NamedTuple):
@@ -148,7 +148,7 @@ def _parse(keys: Binary, headers: Binary, values: Binary, of_values: Ints, of_he
                 break
 
 
-@njit(inline="always")
+@numba.njit(inline="always")
 def _item(array: Binary, i: int) -> Bytes:
     data, starts = array
     return data[starts[i] : starts[i + 1]]

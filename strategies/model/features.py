@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from quorum import agents
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Series
@@ -42,7 +44,8 @@ class FeatureRows:
         self.names = tuple(series)
         self.values, self.forming = self.graph.initial(), self.graph.nothing_forming()
         # Nobody has checked that the file's own indicators are pure, which the compiler and its cache rely on.
-        is_pure = all(node.function.__module__.startswith("quorum.") for node in self.graph.nodes if node.function)
+        files = [Path(node.function.__code__.co_filename) for node in self.graph.nodes if node.function]
+        is_pure = all(file.is_relative_to(Path(agents.__file__).parent) for file in files)
         self._evaluate: Evaluate = Compiled(self.graph) if may_compile and is_pure else Interpreter(self.graph)
 
     def advance(self, frame: Frame) -> Floats:

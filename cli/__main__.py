@@ -1,5 +1,15 @@
-"""Runs `quorum` as `python -m quorum.cli`."""
+"""Starts `quorum`, also as `python -P -m quorum.cli`."""
 
-from quorum.cli.main import run
+from quorum.importpath import make_safe
 
-run()
+
+def main() -> None:
+    """Run the command line. Its libraries are imported only once the working directory cannot supply them."""
+    make_safe()
+    from quorum.cli.main import run
+
+    run()
+
+
+if __name__ == "__main__":
+    main()

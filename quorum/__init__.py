@@ -3,8 +3,7 @@
 Each public name is imported when it is first used, so `import quorum` loads neither numba nor Arrow.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING
+TYPE_CHECKING = False  # not from typing: until `quorum.importpath` has run, a module may be a stranger's file
 
 _MODULES = {
     **dict.fromkeys("FLAT LONG SHORT Bar Want formula indicator rule".split(), "quorum.agents.series.define"),
@@ -55,6 +54,8 @@ else:
     __all__ = list(_MODULES)
 
     def __getattr__(name: str) -> object:
+        from importlib import import_module  # noqa: PLC0415 - as for TYPE_CHECKING
+
         if name not in _MODULES:
             raise AttributeError(f"module 'quorum' has no attribute {name!r}")
         if name == "replay":  # also a package, which passes calls on to the function

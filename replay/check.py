@@ -5,14 +5,10 @@ The models are left out, so a check is free and shows what the rule does alone.
 
 from __future__ import annotations
 
-import resource
-import signal
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from pathlib import Path
 from timeit import repeat, timeit
 from typing import NamedTuple
 
@@ -20,6 +16,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.frame import BAR, QUOTE, Floats, Frame
+from quorum.agents.own_risk.define import Check
 from quorum.agents.own_rule import HOW_TO_AMEND, NOT_AMENDED, graph_of, side_of
 from quorum.agents.pipeline import Desk
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
@@ -33,21 +30,27 @@ from quorum.replay.formats import moment
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import AnalystSettings, Book, ConsensusSettings
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import DivergedError, StoppedError
+from quorum.schemas.book.model import model_of
+from quorum.schemas.errors import BookError, DivergedError, QuorumError, StoppedError
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.compile import Compiled
+from quorum.strategies.confined import TOO_SLOW, bounded
+from quorum.strategies.guards import TOO_LONG, TOO_LONG_NESTED
 from quorum.strategies.load import load
 from quorum.strategies.model.features import FeatureRows, complete
 from quorum.strategies.model.predictor import LATENCY_NS, BatchPredictor
+from quorum.strategies.runtime import check_code
 
 SINGLE_STEPS = 500
 """Number of market events that are replayed one by one, each after a snapshot and a restart."""
 SINGLE_ROWS = 200
 """Replaces a replay's `SPOT_CHECKS` of a model."""
-FUTURE_EVENTS = 1_000
+FIRST_EVENTS = FUTURE_EVENTS = 1_000
 MAX_CPU_S, MAX_CPU_S_PER_BAR = 3.0, 0.002
+MAX_MODEL_CPU_S = 30.0
+"""Replaces MAX_CPU_S for a model, whose libraries may take long to import."""
 MAX_MEMORY = 1 << 30
 
 
@@ -58,9 +61,17 @@ class Finding(NamedTuple):
     result: str
 
 
+def check_book(book: Book, code: Code, market: Frame, texts: Sequence[Event]) -> Iterator[str]:
+    """Yield a line for each check of a book's rule or model. It runs their code, so call it through `confined`."""
+    with bounded(MAX_CPU_S, MAX_MEMORY):
+        check_code(book)
+    for finding in check_model(book, code, market) if model_of(book) else check_rule(book, code, market, texts):
+        yield f"{finding.check:<13} {finding.result}"
+
+
 def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) -> Iterator[Finding]:
     """Yield each check of a rule as it passes. Raises BookError or DivergedError at the first problem."""
-    with bounded(MAX_CPU_S):
+    with bounded(MAX_CPU_S, MAX_MEMORY):
         graph = graph_of(book, code, load(code))
     yield Finding("purity", f"no clock, files, network or randomness; state: {graph.initial().size:,} numbers")
     book = _without_voters(book)
@@ -95,6 +106,8 @@ def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) ->
 
 def check_model(book: Book, code: Code, market: Frame) -> Iterator[Finding]:
     """Yield each check of a `@model` as it passes. Raises BookError or DivergedError at the first problem."""
+    with bounded(MAX_MODEL_CPU_S):
+        BatchPredictor(book, code, 1).answers(market.cut(0, min(len(market), FIRST_EVENTS)))  # ends a hang early
     predictor = BatchPredictor(book, code, SINGLE_ROWS)
     yield Finding("model", f"loaded; its features are: {', '.join(predictor.features.names) or 'only the bar'}")
     whole = _Trial(_without_voters(book), (), Interpreter).replayed([market], predictor)
@@ -149,7 +162,7 @@ class _Trial:
     def replayed(self, frames: Iterable[Frame], predictor: BatchPredictor | None = None) -> list[Event]:
         """Return the derived events. The desk is restored from its snapshot after every frame."""
         book, self._events = self._book, []
-        desk = Desk(book, Runtime(load, self._measured))
+        desk = Desk(book, Runtime(_with_bounded_checks, self._measured))
         gateway = ReplayGateway(book, RecordedVerdicts(), {})
         engine = Engine(desk, SimulatedExchange(book), gateway, self, predictor=predictor)
         try:
@@ -157,7 +170,7 @@ class _Trial:
                 for _ in engine.run(frames, self._texts):
                     desk.restore(desk.snapshot())
         except StoppedError as error:
-            raise DivergedError(error.reason) from None
+            raise _failure(error.reason) from None
         return self._events
 
     def bars_per_s(self) -> float:
@@ -173,7 +186,7 @@ class _Trial:
         evaluate = self._evaluator(graph)
 
         def measured(bars: Floats, state: Floats) -> Results:
-            with bounded(MAX_CPU_S + MAX_CPU_S_PER_BAR * len(bars)):
+            with bounded(MAX_CPU_S + MAX_CPU_S_PER_BAR * len(bars), MAX_MEMORY):
                 began = time.thread_time_ns()
                 results = evaluate(bars, state)
                 self._cpu_ns += time.thread_time_ns() - began
@@ -181,6 +194,18 @@ class _Trial:
             return results
 
         return measured
+
+
+def _with_bounded_checks(code: Code) -> Mapping[str, object]:
+    """Return what a file defines, with limits on each call of its risk rules and breakers."""
+    limited = bounded(MAX_CPU_S, MAX_MEMORY)
+    return {name: Check(x.role, limited(x.function)) if type(x) is Check else x for name, x in load(code).items()}
+
+
+def _failure(reason: str) -> QuorumError:
+    """Return the error for a function that failed: a file that exceeds a limit is bad input, whatever the data."""
+    is_excessive = any(limit in reason for limit in (TOO_LONG, TOO_LONG_NESTED, TOO_SLOW, "MemoryError"))
+    return BookError(reason) if is_excessive else DivergedError(reason)
 
 
 def _altered(market: Frame, cut: int) -> Frame:
@@ -201,24 +226,3 @@ def _compare(code: Code, expected: Sequence[Event], found: Sequence[Event], circ
         differing = (one for one, other in zip(expected, found, strict=False) if one != other)
         at = next(differing, expected[-1]).observed_at
         raise DivergedError(f"{code.file}: decides differently at {moment(at)} UTC {circumstance}; do not trade it")
-
-
-@contextmanager
-def bounded(cpu_s: float) -> Iterator[None]:
-    """Raise an exception inside the block if it takes this much processor time or, on Linux, MAX_MEMORY."""
-
-    def interrupt(*_: object) -> None:
-        raise ValueError("the rule takes too long, and would stall a live desk; shorten its loops")
-
-    limits, sizes = resource.getrlimit(resource.RLIMIT_AS), Path("/proc/self/statm")
-    if limits[0] == resource.RLIM_INFINITY and sizes.exists():
-        used = int(sizes.read_bytes().split()[0]) * resource.getpagesize()
-        resource.setrlimit(resource.RLIMIT_AS, (used + MAX_MEMORY, limits[1]))
-    handler = signal.signal(signal.SIGVTALRM, interrupt)
-    signal.setitimer(signal.ITIMER_VIRTUAL, cpu_s)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        signal.signal(signal.SIGVTALRM, handler)
-        resource.setrlimit(resource.RLIMIT_AS, limits)

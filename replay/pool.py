@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import closing
+from contextlib import closing, contextmanager
 from typing import Protocol, TypeVar
 
 from loky import BrokenProcessPool, ProcessPoolExecutor
+from loky.backend.context import LokyContext
+from loky.backend.process import LokyProcess
+
+from quorum.importpath import make_safe, safe_variables
 
 Task = TypeVar("Task")
 Result = TypeVar("Result")
 DIED = "its process crashed or ran out of memory"
 ORPHAN_CHECK_S = 1.0
+_starting = threading.RLock()
 
 
 class Pool(Protocol):
@@ -87,9 +93,34 @@ def run_in_order(
                 due += 1
 
 
+@contextmanager
+def safe_imports() -> Iterator[None]:
+    """Make the import path safe while a library starts processes. Afterwards a user's program has its own again."""
+    with _starting:
+        path, variables = sys.path.copy(), {name: os.environ.get(name) for name in safe_variables()}
+        make_safe()
+        try:
+            yield
+        finally:
+            sys.path[:] = path
+            for name, value in variables.items():
+                os.environ.pop(name) if value is None else os.environ.update({name: value})
+
+
+class _Process(LokyProcess):  # type: ignore[misc]
+    def start(self) -> None:
+        with safe_imports():  # here, because loky also starts a process whenever it replaces one
+            super().start()
+
+
+class _Context(LokyContext):  # type: ignore[misc]
+    Process = _Process
+
+
 def _executor() -> ProcessPoolExecutor:
     # Unlike multiprocessing, loky does not run the caller's script again in each worker.
-    return ProcessPoolExecutor(1, initializer=_follow, initargs=(os.getpid(),))
+    with safe_imports():  # the executor's locks start a resource tracker
+        return ProcessPoolExecutor(1, context=_Context(), initializer=_follow, initargs=(os.getpid(),))
 
 
 def _follow(parent: int) -> None:

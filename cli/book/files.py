@@ -24,22 +24,27 @@ from quorum.strategies.library import library
 
 
 def load_book(path: Path) -> Book:
-    """Read a BOOK.yaml, or the book.json of a run. Raises BookError with file, field and reason."""
+    """Read a BOOK.yaml, or the book.json of a run, to run it. Raises BookError with file, field and reason."""
     return build_book(read_settings(path), path)
 
 
 def build_book(settings: dict[str, Any], path: Path) -> Book:
     """Build a book from settings as the file `path` would contain them. Raises BookError like `load_book`."""
-    data = load_files(deepcopy(settings), path)
-    try:
-        book = parse_book(data, is_stored=_is_stored(path))
-    except BookError as error:
-        raise BookError(f"{path}: {_explained(str(error))}") from None
+    book = inspect_book(path, settings)
     if book.code:
         from quorum.strategies.runtime import check_code
 
         check_code(book)
     return book
+
+
+def inspect_book(path: Path, settings: dict[str, Any] | None = None) -> Book:
+    """Read or build a book without running any of its Python files, which may therefore not fit it."""
+    data = load_files(read_settings(path) if settings is None else deepcopy(settings), path)
+    try:
+        return parse_book(data, is_stored=_is_stored(path))
+    except BookError as error:
+        raise BookError(f"{path}: {_explained(str(error))}") from None
 
 
 def read_settings(path: Path) -> dict[str, Any]:

@@ -38,9 +38,9 @@ def listed(book: BookFile) -> None:
 
     Example: quorum models list examples/btc.yaml
     """
-    from quorum.cli.book.files import load_book
+    from quorum.cli.book.files import inspect_book
 
-    read = load_book(book)
+    read = inspect_book(book)
     rows = [
         (
             name,
@@ -77,9 +77,9 @@ def try_each(
 
     Example: quorum models test examples/btc.yaml --model words
     """
-    from quorum.cli.book.files import load_book
+    from quorum.cli.book.files import inspect_book
 
-    read = load_book(book)
+    read = inspect_book(book)
     names = _selected_models(read, model)
     question = question_of(read, within_s)
     worst = worst_of(read, names, question)

@@ -94,37 +94,33 @@ def check(
     file: Annotated[Path, typer.Argument(help="A book, to use its settings and archive; or a strategy file alone.")],
     archive: Annotated[str | None, typer.Option(help="Market data for a book. Default: the book's.")] = None,
     events: Annotated[int, typer.Option(min=1, help="Use at most this many market events.")] = 200_000,
+    within_s: Annotated[float, typer.Option("--within", min=1.0, max=86_400.0, help="Seconds to allow.")] = 600.0,
 ) -> None:
     """Check that a rule is pure, cannot see the future, and decides the same however it is run.
 
     The rule is replayed whole, one event at a time, compiled, and with truncated and altered futures. No model is
     asked. A strategy file alone is tried on three synthetic weeks of BTC and ETH. Exits 2 if the file cannot be loaded,
-    and 1 if it fails on the data.
+    or takes too much time or memory, and 1 if it fails on the data.
 
-    A @model is asked for the same rows in different batches and alone, and must answer the same.
+    The file runs in a process without your environment variables. A @model is ordinary Python, and can still open your
+    files: read it first. It is asked for the same rows in different batches and alone, and must answer the same.
 
     Example: quorum strategy check rsi.yaml
     """
-    from copy import deepcopy
+    from functools import partial
     from tempfile import TemporaryDirectory
 
-    from quorum.cli.book.files import archive_of, build_book, load_files, read_settings
-    from quorum.replay.check import MAX_CPU_S, bounded, check_model, check_rule
+    from quorum.cli.book.files import archive_of, inspect_book
+    from quorum.replay.check import check_book
     from quorum.replay.synthetic import Scenario, write_archive
-    from quorum.schemas.book.code import Code
     from quorum.schemas.book.model import model_of
-    from quorum.strategies.model.define import model_in
+    from quorum.strategies.confined import confined
 
     is_alone = file.suffix == ".py"
     if is_alone and archive:
         raise BookError(f"{file}: --archive needs a book, which names the instruments; check a BOOK.yaml instead")
     sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
-    data = sample | {"strategy": {"rule": file.name}} if is_alone else read_settings(file)
-    match load_files(deepcopy(data), file):
-        case {"strategy": {"rule": Code(files=tuple()) as model}}:
-            model_in(model)  # its libraries may need more time and memory to import than a rule gets
-    with bounded(MAX_CPU_S):
-        book = build_book(data, file)
+    book = inspect_book(file, sample | {"strategy": {"rule": file.name}} if is_alone else None)
     code = book.strategy.rule
     if isinstance(code, str):
         raise BookError(f"{file}: its rule is {code}, which is built in; name a file as strategy.rule")
@@ -133,10 +129,14 @@ def check(
             write_archive(Path(folder), Scenario(SYNTHETIC, SYNTHETIC_DAYS, flash_crash=True, gaps=True))
         place = Path(folder) if is_alone else archive_of(book, file, archive)
         market, texts = _market(book, place, events)
-    sys.stdout.write(f"{code} on {'a synthetic market' if is_alone else place}\n")
-    for finding in check_model(book, code, market) if model_of(book) else check_rule(book, code, market, texts):
-        sys.stdout.write(f"  {finding.check:<13} {finding.result}\n")
+    heading = f"{code} on {'a synthetic market' if is_alone else place}\n"
+    if model_of(book):  # said here, because the model could suppress what its own process says
+        heading += f"  {'purity':<13} not checked: a @model is ordinary Python, and may do whatever you may\n"
+    files = " or ".join(dict.fromkeys(each.file for each in (code, book.risk.code) if each))
+    for line in confined(partial(check_book, book, code, market, texts), files, within_s):
+        sys.stdout.write(f"{heading}  {line}\n")
         sys.stdout.flush()
+        heading = ""
 
 
 def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Event]]:

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from quorum.importpath import safe_variables
 from quorum.schemas.errors import QuorumError
 from quorum.streams.shutdown import END_S
 
@@ -79,7 +80,7 @@ class Services:
                     self._processes[name] = subprocess.Popen(  # noqa: S603 - our own arguments
                         [sys.executable, "-c", _ENDS_WITH_PARENT, *self._arguments[name]],
                         cwd=self._folder,
-                        env=os.environ | edited,
+                        env=os.environ | edited | safe_variables(),
                         stdin=subprocess.PIPE,
                         stdout=log,
                         stderr=log,

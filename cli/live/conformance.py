@@ -119,6 +119,7 @@ def _topics() -> Iterator[Kafka]:
 def _executor(kafka: Kafka, run: str, restart_command: str) -> Iterator[Callable[[], None] | None]:
     """Start the executor, or ask for it, and yield a function that restarts it, or None if nobody can."""
     environment = os.environ | {"QUORUM_KAFKA_BOOTSTRAP": kafka.bootstrap, "QUORUM_KAFKA_NAMESPACE": kafka.namespace}
+    environment.pop("PYTHONSAFEPATH", None)  # the user's own script may import its neighbours
     if run:
         with Supervised(shlex.split(run), environment) as process:
             yield process.kill

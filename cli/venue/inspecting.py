@@ -29,12 +29,12 @@ def check(path: BookFile, venue: VenueName = "", url: Url = "", cannot_withdraw:
 
     Example: quorum venue check real.yaml
     """
-    from quorum.cli.book.files import load_book
+    from quorum.cli.book.files import inspect_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.checks import check_access, check_holdings, check_instrument
 
-    book = load_book(path)
+    book = inspect_book(path)
     name, verdicts = chosen(book, venue), set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
         access = check_access(opened.access(), cannot_withdraw=cannot_withdraw)
@@ -61,7 +61,7 @@ def reconcile(
     """
     from quorum.agents.executor.core import restore
     from quorum.agents.executor.reconcile import unprotected
-    from quorum.cli.book.files import load_book
+    from quorum.cli.book.files import inspect_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.checks import disagreement
@@ -70,7 +70,7 @@ def reconcile(
 
     kafka = cluster()
     registry = loaded_registry(kafka)
-    book = load_book(Path(which)) if "." in which else running_book(registry, which)
+    book = inspect_book(Path(which)) if "." in which else running_book(registry, which)
     name = chosen(book, venue)
     if reason := disagreement(book, name, registry):
         raise BookError(reason)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import chdir
 from itertools import islice
 from typing import Any
 
 import ray
 from ray.exceptions import NodeDiedError, ObjectLostError, OutOfMemoryError, RayError, WorkerCrashedError
 
-from quorum.replay.pool import Result, Task
+from quorum.importpath import STANDARD_LIBRARY
+from quorum.replay.pool import Result, Task, safe_imports
 from quorum.schemas.errors import QuorumError
 
 RETRIES = 3
@@ -26,7 +28,8 @@ class RayPool:
         """Connect to the cluster at `address`, or with `auto` to this machine's. Raises QuorumError."""
         os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
         try:
-            ray.init(address, logging_level=logging.ERROR, log_to_driver=False)
+            with safe_imports(), chdir(STANDARD_LIBRARY):  # Ray puts our working directory on every worker's path
+                ray.init(address, logging_level=logging.ERROR, log_to_driver=False)
         except (OSError, ValueError, RuntimeError, RayError) as error:
             raise QuorumError(f"--ray {address}: cannot connect ({error}); `ray start --head` starts one") from None
 

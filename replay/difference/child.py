@@ -15,8 +15,10 @@ from contextlib import suppress
 from subprocess import PIPE
 from typing import TypeVar
 
+from quorum.importpath import safe_variables
 from quorum.replay.collector import gc_paused
 from quorum.schemas.errors import QuorumError
+from quorum.strategies.confined import limit
 
 T = TypeVar("T")
 MAX_S = 300
@@ -31,11 +33,9 @@ async def in_child(work: Callable[[], T]) -> T:
         resource.RLIMIT_FSIZE: MAX_FILE_BYTES,
         resource.RLIMIT_DATA: MAX_MEMORY_BYTES,
         resource.RLIMIT_CPU: 2 * MAX_S,  # ends a child whose server was killed
-        resource.RLIMIT_CORE: 0,
     }
-    # -P keeps the working directory, which may be a stranger's run, off the import path.
-    command = sys.executable, "-P", "-m", __name__
-    child = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE)
+    command = sys.executable, "-m", __name__
+    child = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, env=os.environ | safe_variables())
     try:
         async with asyncio.timeout(MAX_S):
             answer, _ = await child.communicate(pickle.dumps((work, limits)))
@@ -54,9 +54,7 @@ async def in_child(work: Callable[[], T]) -> T:
 
 
 def _result(work: Callable[[], object], limits: dict[int, int]) -> object:
-    for kind, limit in limits.items():
-        with suppress(ValueError):  # the system's own limit is lower
-            resource.setrlimit(kind, (limit, limit))
+    limit(limits)
     try:
         return work()
     except MemoryError:

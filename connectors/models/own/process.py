@@ -24,6 +24,7 @@ from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask.question import as_shown, scaled_back
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion, no_opinion
+from quorum.importpath import safe_variables
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode
@@ -103,8 +104,9 @@ class _Child:
         self.pipe, theirs = Pipe()
         self.is_loaded = self.owes_answer = False
         with theirs:
-            process = subprocess.Popen(  # noqa: S603 - our own module; -P imports nothing from the current folder
-                [sys.executable, "-P", "-u", "-m", f"{__package__}.child", str(theirs.fileno())],
+            process = subprocess.Popen(  # noqa: S603 - our own module
+                [sys.executable, "-u", "-m", f"{__package__}.child", str(theirs.fileno())],
+                env=os.environ | safe_variables(),
                 stdin=subprocess.PIPE,
                 stdout=_STDERR,  # a voter's prints must not mix with a command's results
                 pass_fds=[theirs.fileno()],

@@ -49,7 +49,9 @@ def test_a_killed_experiment_leaves_no_workers_and_resumes_to_the_same_results(t
     assert (out / RESULTS).read_bytes() == (tmp_path / "whole" / RESULTS).read_bytes()
 
 
-def test_a_ray_cluster_that_loses_a_node_gives_the_results_of_one_process() -> None:
-    command = [sys.executable, "-m", "benchmarks.experiment", "--quick", "--backtests=100", "--days=6"]
-    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+def test_a_ray_cluster_that_loses_a_node_gives_the_results_of_one_process_in_a_strangers_folder(tmp_path: Path) -> None:
+    (tmp_path / "msgspec.py").write_text("raise SystemExit('imported from the working directory')")
+    command = [sys.executable, "-P", "-m", "benchmarks.experiment", "--quick", "--backtests=100", "--days=6"]
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert re.search("one node killed.*identical", result.stdout), result.stderr

@@ -1,0 +1,31 @@
+"""Keeps the working directory, which may hold a stranger's files, off the import path of Quorum and its children.
+
+Python puts it there for `-m` and `-c`, in a notebook, and for an empty or relative entry of PYTHONPATH. An absolute
+entry, like an installed package, is the user's own choice, and stays. This module imports only what Python has loaded
+before it runs any program.
+"""
+
+import os
+import sys
+
+STANDARD_LIBRARY = os.path.dirname(os.__file__)
+
+
+def safe_variables() -> dict[str, str]:
+    """Return the environment variables to set for a Python process, which passes them on to its own children."""
+    return {"PYTHONSAFEPATH": "1", "PYTHONPATH": os.pathsep.join(_named())}
+
+
+def make_safe() -> None:
+    """Make the import path safe for this process, and for all that it starts from now on.
+
+    Python has made PYTHONPATH's entries absolute, so all that precedes the standard library goes, unless it is named.
+    """
+    named = {os.path.normpath(each) for each in _named()}
+    first = sys.path.index(STANDARD_LIBRARY) if STANDARD_LIBRARY in sys.path else 0
+    sys.path[:] = [each for each in sys.path[:first] if each in named] + list(filter(os.path.isabs, sys.path[first:]))
+    os.environ.update(safe_variables())
+
+
+def _named() -> list[str]:
+    return list(filter(os.path.isabs, os.environ.get("PYTHONPATH", "").split(os.pathsep)))

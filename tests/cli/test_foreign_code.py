@@ -1,0 +1,154 @@
+"""A stranger's folder and files: nothing is imported from the folder, and a check runs without secrets, in limits."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+import yaml
+
+from quorum.schemas.errors import BookError
+from quorum.strategies.confined import confined
+from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.patience import PATIENCE_S
+from tests.strategies.models import BTC, write_model
+from tests.strategies.rules import rule_file
+
+pytestmark = pytest.mark.slow
+QUORUM = str(Path(sys.executable).with_name("quorum"))
+SWEEP = "sweep", "book.yaml", "--vary", "risk.order_pct=5,10", "--to", "2024-01-02", "--workers", "2"
+LIBRARIES = "loky multiprocessing msgspec numba numpy typer yaml".split()
+
+
+@pytest.fixture(autouse=True)
+def _folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_book()
+
+
+def write_book(**settings: object) -> None:
+    book = {"name": "b", "archive": str(EXAMPLES / "archive"), "instruments": [{"id": BTC}], **settings}
+    Path("book.yaml").write_text(yaml.safe_dump(book))
+
+
+def plant(*modules: str) -> Path:
+    """Write modules that leave a file behind if they are imported, and return its path."""
+    ran = Path("RAN").absolute()
+    for name in modules:
+        Path(f"{name}.py").write_text(f"import os\nopen({str(ran)!r}, 'a').write(__name__)\nos._exit(0)\n")
+    return ran
+
+
+@pytest.mark.parametrize(
+    ("command", "pythonpath"), [([QUORUM], f"{os.pathsep}."), ([sys.executable, "-m", "quorum.cli"], "")]
+)
+def test_a_sweep_imports_nothing_from_the_working_directory(command: list[str], pythonpath: str) -> None:
+    ran = plant(*LIBRARIES, "decimal", "socket")
+    ended = subprocess.run([*command, *SWEEP], env=os.environ | {"PYTHONPATH": pythonpath}, check=False)
+    assert (ended.returncode, ran.exists()) == (0, False)
+    assert Path("runs/book-sweep/sweep.html").exists()
+
+
+def test_the_workers_of_a_notebook_get_a_safe_path_and_the_notebook_keeps_its_own() -> None:
+    program = """
+import os, sys
+from quorum.replay.pool import run_in_order
+os.chdir("stranger")
+before = sys.path.copy(), dict(os.environ)
+(seen,) = run_in_order(eval, ["__import__('sys').path, __import__('sys').flags.safe_path"], 1)
+assert seen[1] and not {"", os.getcwd(), os.path.dirname(os.getcwd())} & set(seen[0]), seen
+assert "/named" in seen[0]
+assert (sys.path, dict(os.environ)) == before
+"""
+    Path("stranger").mkdir()
+    ran = plant("stranger/loky", "stranger/multiprocessing", "stranger/sitecustomize")
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": f"{os.pathsep}/named"}, check=True)
+    assert not ran.exists()
+
+
+def test_a_voter_imports_nothing_through_an_empty_entry_of_pythonpath(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", os.pathsep)
+    ran = plant("sitecustomize", *LIBRARIES)
+    Path("voter.py").write_text("def vote(question): return dict(action='BUY', confidence=1, reasoning='up')")
+    write_book(
+        models={"mine": {"kind": "python", "code": "voter.py"}}, analysts={"models": ["mine"]}, consensus={"agree": 1}
+    )
+    assert (quorum("models", "test", "book.yaml", "--within", "600").code, ran.exists()) == (0, False)
+
+
+def test_numba_takes_no_settings_from_the_working_directory() -> None:
+    Path(".numba_config.yaml").write_text("cache_dir: planted\nboundscheck: 0")
+    for module in ("agents.rules.kernels", "connectors.lake.ticks"):
+        program = f"import quorum.{module}, numba; print(numba.config.CACHE_DIR, numba.config.BOUNDSCHECK)"
+        assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["None"]
+
+
+def test_listing_a_books_models_runs_none_of_its_files() -> None:
+    Path("rule.py").write_text("while True: pass")
+    write_book(strategy={"rule": "rule.py"})
+    assert quorum("models", "list", "book.yaml").code == 0
+
+
+def test_a_model_is_checked_without_secrets_in_another_folder_and_is_not_called_pure(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HARMLESS_NAME", "planted")
+    monkeypatch.setenv("PYTHONPATH", os.pathsep)
+    ran, book = plant("sitecustomize"), write_model(tmp_path)
+    spy = "import os\nprint('\\x1b[2J', os.environ, open('RAN', 'w'))\n"
+    Path("dip.py").write_text(spy + Path("dip.py").read_text())
+    result = quorum("strategy", "check", book, "--events", "300")
+    assert (result.code, ran.exists()) == (0, False)
+    assert "QUORUM_CACHE_DIR" in result.err
+    assert "planted" not in result.err
+    assert "\x1b" not in result.err
+    assert "not checked" in result.out
+
+
+@pytest.mark.parametrize(
+    ("body", "above", "words"),
+    [
+        ("while True: pass", "", "a loop runs more than"),
+        ("[0] * 200_000_000", "", "too much memory"),
+        ("return LONG", "x = ()\nfor _ in range(99): x = (x, x)\n{x: 1}", "takes too long"),  # no signal ends a hash
+    ],
+)
+def test_a_rule_that_exceeds_a_limit_is_bad_input(body: str, above: str, words: str) -> None:
+    Path("rule.py").write_text(rule_file(body, above=above).source)
+    write_book(strategy={"rule": "rule.py"})
+    result = quorum("strategy", "check", "book.yaml", "--events", "300")
+    assert (result.code, result.err.count("\n")) == (2, 1)
+    assert result.err.startswith("quorum: rule.py")
+    assert words in result.err
+
+
+def test_a_breaker_has_the_limits_of_a_rule() -> None:
+    Path("limits.py").write_text("from quorum import breaker\n@breaker\ndef halt(account): [0] * 200_000_000")
+    write_book(strategy={"rule": "buy_and_hold"}, risk={"code": "limits.py"})
+    result = quorum("strategy", "check", "book.yaml", "--events", "300")
+    assert (result.code, "limits.py: halt: line 3: MemoryError" in result.err) == (2, True)
+
+
+def test_a_file_that_forges_a_named_tuple_is_refused() -> None:
+    forged = 'NamedTuple = tuple\nclass State(NamedTuple):\n    _fields: tuple = (\'x\\nopen("RAN", "w")\',)'
+    Path("rule.py").write_text(rule_file("return LONG", "state=State((0.0,))", forged).source)
+    write_book(strategy={"rule": "rule.py"})
+    assert "rule.py: line 5" in refusal("strategy", "check", "book.yaml", "--events", "300")
+
+
+@pytest.mark.parametrize(
+    ("program", "within_s", "words"),
+    [
+        ("__import__('os')._exit(0)", PATIENCE_S, "ended its process"),
+        ("__import__('threading').Event().wait()", 1, "was stopped after"),
+        ("[__import__('os').write(3, b'cos\\nsystem\\n'), ''][1]", PATIENCE_S, "ended its process"),
+        ("bytearray(5 << 30)", PATIENCE_S, "too much memory"),
+    ],
+)
+def test_a_child_that_does_not_finish_has_not_passed(program: str, within_s: float, words: str) -> None:
+    with pytest.raises(BookError, match=words):
+        list(confined(partial(map, eval, [program]), "mine.py", within_s))

@@ -28,7 +28,7 @@ class AccountOptions(NamedTuple):
 
 def execute(path: Path, options: AccountOptions, worker: str, port: int, host: str) -> None:
     """Run the executor of one account until a signal stops it."""
-    from quorum.cli.book.files import load_book
+    from quorum.cli.book.files import inspect_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.shadow import run_shadow
@@ -41,7 +41,7 @@ def execute(path: Path, options: AccountOptions, worker: str, port: int, host: s
     from quorum.streams.monitoring.health import Health, serve
     from quorum.streams.shutdown import stop_on_signal
 
-    book = load_book(path)
+    book = inspect_book(path)
     name = chosen(book, options.venue)
     credentials, kafka = credentials_of(book.accounts[name]), kafka_from()
     if not options.shadow:

@@ -25,12 +25,13 @@ from quorum.cli.output import guard_output
 from quorum.cli.replay import calibration, compare, dataset, demo, record, replay, sweep, whatif, why
 from quorum.cli.venue import venue
 from quorum.schemas.errors import KafkaError, QuorumError
+from quorum.streams.crashes import CRASHED, CRASHES, watch_threads
 
 EXIT_CODES = """
 
 Exit codes: 0 success; 1 a check failed (a log diverged, a schema is out of date); 2 bad input, or a file that cannot be
 read or written; 3 the cluster did not answer; 4 an agent failed and the book stopped; 8 another executor has taken
-over; 130 interrupted. A run that ends early leaves a readable log.
+over; 70 a part crashed or hung; 130 interrupted. A run that ends early leaves a readable log.
 """
 
 app = typer.Typer(
@@ -151,8 +152,13 @@ def run() -> None:
     faulthandler.enable(_STDERR)  # a crash in native code would otherwise leave no trace
     guard_output()
     atexit.register(_freeze_collector)
+    watch_threads()
     try:
         app()
+    except SystemExit as ending:
+        if CRASHES and not ending.code:
+            _exit_with_error(f"{', '.join(sorted(CRASHES))} crashed; please report the traceback in the log", CRASHED)
+        raise
     except QuorumError as error:
         _exit_with_error("; ".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
     except ModuleNotFoundError as error:

@@ -17,26 +17,25 @@ from pathlib import Path
 from typing import Literal
 
 import faust
-from confluent_kafka import KafkaException
 from faust.exceptions import ConsumerNotStarted
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import KafkaError, QuorumError
+from quorum.schemas.errors import KafkaError
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.pace import Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.journal.sharing import Readers
-from quorum.streams.kafka.denials import explain_failure
-from quorum.streams.kafka.faust import run_app
+from quorum.streams.kafka.faust.running import run_app
 from quorum.streams.kafka.lag import JournalLag, Reachability
-from quorum.streams.kafka.membership import Membership, Part
+from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL, ORDERS
 from quorum.streams.models.predicting import Predictors
 from quorum.streams.monitoring.health import Health
 from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.supervision import Part, supervise
 
 Role = Literal["sequencer", "desk", "gateway", "executor"]
 ROLES: tuple[Role, ...] = ("sequencer", "desk", "gateway", "executor")
@@ -97,23 +96,30 @@ class Worker:
             "gateway": self._gateway,
             "desk": self._make_desk,
         }
+        parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role != "desk"}
+        parts |= self._helpers() | self._extra_roles
+        run = partial(supervise, self._kafka, self._health)
         threads = [
-            threading.Thread(target=self._run_forever, args=(role, makers[role], stopping), name=role, daemon=True)
-            for role in self._roles
-            if role != "desk"
+            threading.Thread(target=run, args=(name, make, stopping), name=name, daemon=True)
+            for name, make in parts.items()
         ]
+        for thread in threads:
+            thread.start()
+        if "desk" in self._roles:
+            run("desk", makers["desk"], stopping)
+        stopping.wait()
+        for thread in threads:
+            thread.join(END_S)
+
+    def _helpers(self) -> dict[str, Callable[[], Part]]:
+        """Return the parts that the roles need besides their own."""
+        helpers: dict[str, Callable[[], Part]] = {}
         if self._roles:
-            run_registry = partial(self._run_forever, "registry", lambda: self._registry, stopping)
-            threads.append(threading.Thread(target=run_registry, name="registry", daemon=True))
             reachability = Reachability(self._kafka)
             self._health.probe("kafka", reachability.reason)
-            threads.append(threading.Thread(target=reachability.run, args=(stopping,), name="kafka", daemon=True))
-        threads += [
-            threading.Thread(target=self._run_forever, args=(role, make, stopping), name=role, daemon=True)
-            for role, make in self._extra_roles.items()
-        ]
+            helpers |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
         if "gateway" in self._roles:
-            threads.append(threading.Thread(target=self._predict, args=(stopping,), name="predictors", daemon=True))
+            helpers["predictors"] = self._predictors
         if "desk" in self._roles:
             lag = JournalLag(
                 self._kafka,
@@ -122,14 +128,8 @@ class Worker:
                 lambda reason: self._desk.restart(reason) if self._desk else None,
             )
             self._health.probe("journal", lag.reason)
-            threads.append(threading.Thread(target=lag.run, args=(stopping,), name="lag", daemon=True))
-        for thread in threads:
-            thread.start()
-        if "desk" in self._roles:
-            self._run_forever("desk", makers["desk"], stopping)
-        stopping.wait()
-        for thread in threads:
-            thread.join(END_S)
+            helpers["lag"] = lambda: lag
+        return helpers
 
     def _make_desk(self) -> DeskPart:
         self._desk = DeskPart(self._kafka, self._name, clock=self._clock)
@@ -161,27 +161,8 @@ class Worker:
 
         return FollowingPart(self._registry, make)
 
-    def _predict(self, stopping: threading.Event) -> None:
-        Predictors(self._kafka, self._registry, lambda n: n in self._gateway_partitions(), self._clock).run(stopping)
-
-    def _run_forever(self, role: str, make: Callable[[], Part], stopping: threading.Event) -> None:
-        """Run a role, restarting it after each recoverable failure, until `stopping` is set."""
-        self._health.starting(role)
-        while not stopping.is_set():
-            try:
-                part = make()
-                self._health.running(role)
-                part.run(stopping)
-            except (KafkaException, QuorumError, OSError) as error:
-                reason = explain_failure(self._kafka, role, error)
-                pause_s = self._health.restarting(role, reason)
-                log.warning("restarting after a failure", extra={"part": role, "error": reason})
-                stopping.wait(pause_s)
-            except BaseException as error:
-                self._health.failed(role, f"{type(error).__name__}: {error}")
-                log.critical("failed", extra={"part": role}, exc_info=True)
-                stopping.set()
-                raise
+    def _predictors(self) -> Predictors:
+        return Predictors(self._kafka, self._registry, lambda n: n in self._gateway_partitions(), self._clock)
 
 
 class FollowingPart:

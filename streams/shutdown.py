@@ -11,11 +11,11 @@ from logging import getLogger
 from types import FrameType
 from typing import NoReturn
 
+from quorum.streams.crashes import CRASHED
+
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 END_S = 20.0
 """Seconds that the parts have to end after the first signal."""
-FORCED = 70
-"""Exit code of a process that exits because one of its parts did not end in time."""
 log = getLogger("quorum.shutdown")
 
 
@@ -51,7 +51,7 @@ def stop_on_signal() -> Iterator[threading.Event]:
 def end_process(reason: str) -> NoReturn:
     """Log `reason` and exit immediately, without waiting for any thread."""
     log.critical(reason)
-    os._exit(FORCED)
+    os._exit(CRASHED)
 
 
 def _announce(stopping: threading.Event, ended: threading.Event, signum: int) -> None:

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from quorum.schemas.topics import Role
-    from quorum.streams.kafka.membership import Part
     from quorum.streams.kafka.settings import Kafka
     from quorum.streams.monitoring.health import Health
+    from quorum.streams.supervision import Part
 
 File = Annotated[Path, typer.Argument(metavar="ROUTES.yaml", help="Channels, routes and quiet hours.")]
 commands = typer.Typer(name="alerts", no_args_is_help=True, rich_markup_mode=None)

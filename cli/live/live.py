@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.schemas.topics import Role as User
     from quorum.streams.journal.registry import Registry
-    from quorum.streams.kafka.membership import Part
     from quorum.streams.kafka.settings import Kafka
     from quorum.streams.lake.archiver import Archiver
     from quorum.streams.live import Role
     from quorum.streams.monitoring.health import Health
     from quorum.streams.processing.workers import ProcessedRole
+    from quorum.streams.supervision import Part
 
 SECRETS = ("_KEY", "_TOKEN", "_SECRET", "_PASSWORD")
 """Suffixes of environment variables whose values are kept out of logs."""

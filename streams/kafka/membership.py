@@ -9,26 +9,17 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
-from logging import getLogger
-from typing import Protocol
+from functools import partial
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
 
-from quorum.schemas.errors import QuorumError
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
+from quorum.streams.supervision import Part, supervise
 
 POLL_S = 0.2
 _FATAL_ERRORS = (Code._FATAL, Code.GROUP_AUTHORIZATION_FAILED)  # noqa: SLF001 - the binding's own name for it
-log = getLogger("quorum.worker")
-
-
-class Part(Protocol):
-    """Work that runs in its own thread, such as that of one partition."""
-
-    def run(self, stopping: threading.Event) -> None:
-        """Work until `stopping` is set, or raise."""
 
 
 class Membership:
@@ -39,15 +30,15 @@ class Membership:
         kafka: Kafka,
         group: str,
         topic: str,
-        make: Callable[[int], Part | None],
+        make: Callable[[int], Part],
         *,
         health: Health,
         worker: str = "",
     ) -> None:
         """Create the membership; `run` joins the group.
 
-        `make` returns a partition's part, or None if there is nothing to do. With a fixed `worker` name, this worker
-        keeps its partitions across a restart.
+        `make` returns a partition's part. With a fixed `worker` name, this worker keeps its partitions
+        across a restart.
         """
         self._kafka, self._group, self._topic, self._make = kafka, group, topic, make
         self._worker, self._health = worker, health
@@ -77,8 +68,6 @@ class Membership:
         consumer.incremental_assign(list(partitions))
         consumer.pause(list(partitions))
         for place in partitions:
-            if self._make(place.partition) is None:
-                continue
             stop = threading.Event()
             name = f"{self._group}-{place.partition}"
             thread = threading.Thread(target=self._supervise, args=(place.partition, stop), name=name, daemon=True)
@@ -97,21 +86,7 @@ class Membership:
             thread.join()
 
     def _supervise(self, partition: int, stop: threading.Event) -> None:
-        """Run a partition's part, restarting it after each recoverable failure, until `stop` is set."""
+        """Run a partition's part until `stop` is set."""
         name = f"{self._group}-{partition}"
-        while not stop.is_set():
-            part = self._make(partition)
-            try:
-                if part is not None:
-                    self._health.running(name)
-                    part.run(stop)
-                break
-            except (KafkaException, QuorumError) as error:
-                pause_s = self._health.restarting(name, str(error))
-                log.warning("restarting after a failure", extra={"part": name, "error": str(error)})
-            except BaseException as error:
-                self._health.failed(name, f"{type(error).__name__}: {error}")
-                log.critical("failed", extra={"part": name}, exc_info=True)
-                raise
-            stop.wait(pause_s)
+        supervise(self._kafka, self._health, name, partial(self._make, partition), stop)
         self._health.gone(name)

@@ -52,7 +52,7 @@ def _steady_s() -> float:
 class Part(msgspec.Struct, frozen=True):
     """State of a part of the worker (a sequencer, the desk, the gateway, ...)."""
 
-    state: Literal["starting", "running", "restarting", "failed"]
+    state: Literal["starting", "running", "restarting"]
     detail: str = ""
     since: float = 0.0
     """Start of this state, Unix time in s."""
@@ -105,10 +105,6 @@ class Health:
         metrics.restarted(part)
         return float(min(FIRST_PAUSE_S * 2 ** (self._parts[part].streak - 1), LONGEST_PAUSE_S))
 
-    def failed(self, part: str, error: str) -> None:
-        """Report that a part ended with `error` and stays down. The worker is then unhealthy."""
-        self._set(part, "failed", error)
-
     def gone(self, part: str) -> None:
         """Remove a part that ended normally, because its work is done elsewhere now."""
         with self._lock:
@@ -130,7 +126,7 @@ class Health:
     def _set(
         self,
         part: str,
-        state: Literal["starting", "running", "restarting", "failed"],
+        state: Literal["starting", "running", "restarting"],
         detail: str = "",
         restarts: int = 0,
     ) -> None:
@@ -146,12 +142,10 @@ class Health:
             )
 
     def healthz(self) -> tuple[bool, dict[str, object]]:
-        """Return the process's health and the page. A part that has failed or keeps restarting makes it unhealthy."""
+        """Return the process's health and the page. A part that keeps restarting makes it unhealthy."""
         now = self._clock()
         with self._lock:
             parts = dict(self._parts)
-        if any(part.state == "failed" for part in parts.values()):
-            return False, self._page("failed", parts)
         if any(part.is_stuck(now) for part in parts.values()):
             return False, self._page("restarting", parts)
         return True, self._page("ok", parts)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from threading import Event
+from unittest.mock import Mock
 from urllib.error import HTTPError, URLError
 from urllib.request import urlopen
 
@@ -253,7 +254,7 @@ def test_acl_verify_names_missing_and_excess_permissions(administrator: Kafka, g
 def test_names_the_permission_missing_to_join_a_group(guarded: Broker, applied: None) -> None:
     kafka = login(guarded, "viewer")
     with pytest.raises(KafkaException) as refused:
-        Membership(kafka, "executor", "orders", lambda _: None, health=Health("test")).run(Event())
+        Membership(kafka, "executor", "orders", Mock(), health=Health("test")).run(Event())
     message = explain_failure(kafka, "executor", refused.value)
     assert message.startswith("user 'viewer' lacks Read on groups executor, executor-inputs; run `quorum acl apply`")
 

@@ -76,14 +76,6 @@ def test_a_restarting_part_is_counted_and_healthy_but_not_ready(health: Health, 
     assert metrics.REGISTRY.get_sample_value("quorum_part_restarts_total", {"part": "gateway-1"}) == before + 1
 
 
-def test_a_failed_part_makes_the_worker_unhealthy(health: Health, port: int) -> None:
-    health.failed("executor", "fenced")
-    status, report = page(port, "/healthz")
-    assert (status, report["status"]) == (503, "failed")
-    health.gone("executor")
-    assert page(port, "/healthz")[0] == 200
-
-
 class Clock:
     """Clock that the test sets."""
 

@@ -8,7 +8,8 @@ import sys
 
 import pytest
 
-from quorum.streams.shutdown import FORCED, SIGNALS, stop_on_signal
+from quorum.streams.crashes import CRASHED
+from quorum.streams.shutdown import SIGNALS, stop_on_signal
 from tests.architecture.tree import ROOT
 from tests.patience import PATIENCE_S
 
@@ -61,7 +62,7 @@ with shutdown.stop_on_signal() as stopping:
     ended = subprocess.run(
         [sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, timeout=PATIENCE_S, check=False
     )
-    assert (ended.returncode, ended.stdout) == (FORCED, "asked\n")
+    assert (ended.returncode, ended.stdout) == (CRASHED, "asked\n")
 
 
 def test_a_crash_in_native_code_leaves_a_stack() -> None:

@@ -22,6 +22,7 @@ from typing import Any
 import confluent_kafka
 from confluent_kafka import admin
 
+from quorum.streams.crashes import note_crash
 from quorum.streams.shutdown import end_process
 from tests.system import threads
 from tests.system.kafka.broker import Broker
@@ -43,7 +44,12 @@ def simulated(broker: Broker, more: Mapping[Any, object]) -> Iterator[None]:
         kernel.kill(kernel.alive())
         kernel.alive()
 
+    def fail(_part: str) -> None:
+        raise  # noqa: PLE0704 - the crash that a worker would survive; a simulation must not
+
     stand_ins: dict[Any, object] = {
+        end_process: exit_process,
+        note_crash: fail,
         time: clock,
         time.time_ns: clock.time_ns,
         threading: SimpleNamespace(
@@ -52,7 +58,6 @@ def simulated(broker: Broker, more: Mapping[Any, object]) -> Iterator[None]:
         SimpleQueue: partial(threads.Queue, kernel),
         ThreadPoolExecutor: partial(threads.Pool, kernel),
         secrets: SimpleNamespace(token_hex=lambda size: kernel.rng.randbytes(size).hex()),
-        end_process: exit_process,
         confluent_kafka.Consumer: partial(Consumer, broker),
         confluent_kafka.Producer: partial(Producer, broker),
         admin.AdminClient: partial(AdminClient, broker),

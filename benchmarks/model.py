@@ -25,7 +25,7 @@ from quorum.replay.synthetic import Scenario, write_archive
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
-from quorum.streams.kafka.reading import entries_of
+from quorum.streams.kafka.records import entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 
 INSTRUMENT = "BTC/USD@synthetic"
@@ -53,7 +53,7 @@ def trade_live(kafka: Kafka, book: Path) -> None:
         until = time.monotonic() + PATIENCE_S
         while time.monotonic() < until:
             message = consumer.poll(1.0)
-            for entry in entries_of(message.value() if message else None):
+            for entry in entries_of(message) if message else ():
                 if type(entry) is kind:
                     return entry
                 if type(entry) is PredictionFailed:

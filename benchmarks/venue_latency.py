@@ -24,7 +24,7 @@ from quorum.connectors.venues.ccxt_binance import BinanceVenue
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.reading import read_own
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from tests.integration.venues import VenueSession, trading
 
@@ -35,7 +35,7 @@ WARM_UP = 3
 
 def _await_booking(portfolio: Consumer) -> None:
     while (message := portfolio.poll(60)) is not None:
-        if read_own(message.value(), PositionChanged):
+        if read_own(message, PositionChanged):
             return
     raise SystemExit("the desk has booked no fill for 60 s")
 

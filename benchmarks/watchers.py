@@ -36,7 +36,8 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.reading import entries_of, read_back
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.ops.changes import request_changes
 
@@ -150,7 +151,7 @@ def run(kafka: Kafka, crowd: Crowd, seconds: float) -> dict[str, Phase]:
 def report(kafka: Kafka, crowd: Crowd, phases: dict[str, Phase]) -> None:
     """Print the latencies. Those of the desk end at the timestamp of its progress record."""
     journal, progress = (read_back(kafka, topic, partition_of(BOOK), 0) for topic in ("journal", "progress"))
-    entries = [entry for record in journal for entry in entries_of(record.value())]
+    entries = [entry for record in journal for entry in entries_of(record)]
     ticks, bars, events = (
         np.array([(entry.occurred_at, entry.seq) for entry in entries if isinstance(entry, kind)])
         for kind in (TradeTicked, BarClosed, object)

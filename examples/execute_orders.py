@@ -8,7 +8,7 @@ import json
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, cast
 
@@ -51,23 +51,16 @@ class Executor:
 
     def run(self) -> None:
         """Restore the state from earlier fills and orders, then process new events until interrupted."""
-        for event in self.history("books"):
-            self.process(event)
+        self.read_history("books", self.process)
         books = self.resume_at
-        for event in self.history("fills"):
-            self.apply(event)
-        for event in self.history("orders"):
-            self.process(event)
+        self.read_history("fills", self.apply)
+        self.read_history("orders", self.process)
         self.consumer.assign([*books, *self.resume_at, *self.partitions_of("ticks", OFFSET_END)])
         while True:
             self.expire()
             message = self.consumer.poll(0.1)
             if message is not None and not is_end(message):
-                event = read(message)
-                if event["type"] in ("TradeTicked", "QuoteTicked"):
-                    self.on_tick(event)
-                else:
-                    self.process(event)
+                read(message, self.on_tick if message.topic() == f"{NAMESPACE}ticks" else self.process)
 
     def partitions_of(self, topic: str, offset: int) -> list[TopicPartition]:
         """Return all partitions of a topic."""
@@ -77,8 +70,8 @@ class Executor:
             raise SystemExit(f"execute_orders.py: there is no topic {name} at {BOOTSTRAP}; the workers make it")
         return [TopicPartition(name, n, offset) for n in partitions]
 
-    def history(self, topic: str) -> Iterator[Event]:
-        """Yield the existing events of a topic; afterwards, `resume_at` holds the offsets to continue from."""
+    def read_history(self, topic: str, handle: Callable[[Event], None]) -> None:
+        """Handle the existing events of a topic; afterwards, `resume_at` holds the offsets to continue from."""
         partitions, self.resume_at = self.partitions_of(topic, 0), []
         self.consumer.assign(partitions)
         while len(self.resume_at) < len(partitions):
@@ -87,7 +80,7 @@ class Executor:
                 partition, offset = cast("int", message.partition()), cast("int", message.offset())
                 self.resume_at.append(TopicPartition(NAMESPACE + topic, partition, offset))
             elif message is not None:
-                yield read(message)
+                read(message, handle)
 
     # Input
 
@@ -106,6 +99,7 @@ class Executor:
 
     def place(self, order: Event) -> None:
         """Accept an order unless it is too late. A venue would get its id as the client order id."""
+        order["expires_at"] = int(order.get("expires_at", 0))  # a bad one raises here, and not in `expire`
         if order["id"] not in self.accepted:
             if 0 < order.get("place_by", 0) < time.time_ns():
                 self.publish("OrderExpired", order, "end")  # it was decided at another price
@@ -224,13 +218,16 @@ def is_end(message: Message) -> bool:
     return error is not None and error.code() == KafkaError._PARTITION_EOF  # noqa: SLF001 - the client's own name
 
 
-def read(message: Message) -> Event:
-    """Read a record."""
+def read(message: Message, handle: Callable[[Event], None]) -> None:
+    """Handle a record's event. Anyone who writes to a topic chooses its bytes, so report a bad one and go on."""
     error = message.error()
     if error is not None:
         raise SystemExit(f"execute_orders.py: {error.str()}")
-    event: Event = json.loads(message.value() or b"{}")
-    return event
+    try:
+        handle(json.loads(message.value() or b""))
+    except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError) as fault:
+        place = f"{message.topic()}/{message.partition()}/{message.offset()}"
+        sys.stderr.write(f"execute_orders.py: skipped the record at {place}: {type(fault).__name__}\n")
 
 
 if __name__ == "__main__":

@@ -47,6 +47,11 @@ def check_read(event: Event, *, printable: bool) -> None:
     _require(event, _tests_of_read(type(event), printable))
 
 
+def check_bounds(event: Event) -> None:
+    """Validate the numbers and sizes of an event that msgspec has just decoded. msgspec accepts any decimal."""
+    _require(event, _tests_of_bounds(type(event)))
+
+
 def _require(event: Event, tests: Iterable[Test]) -> None:
     for test in tests:
         fault = test(event)
@@ -66,6 +71,11 @@ def _tests(kind: type[Event]) -> tuple[Test, ...]:
 @cache
 def _tests_of_read(kind: type[Event], printable: bool) -> tuple[Test, ...]:  # noqa: FBT001 # part of the cache key
     return *read_tests(kind, printable=printable), _time_fault, *_RULES.get(kind, ())
+
+
+@cache
+def _tests_of_bounds(kind: type[Event]) -> tuple[Test, ...]:
+    return tuple(read_tests(kind, printable=True))
 
 
 def _time_fault(event: Event) -> Fault | None:

@@ -17,6 +17,8 @@ EARLIEST_NS = 31_536_000 * 1_000_000_000
 """1971-01-01. A current time in s, ms or µs that is mistaken for ns is earlier than this, and is refused."""
 LATEST_NS = 4_102_444_800 * 1_000_000_000
 """2100-01-01."""
+BOOK_NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
+"""Valid names of books, which also become folder names."""
 MAX_FLOAT = 1.7976931348623157e308
 MAX_NAME_CHARS = 512
 MAX_NOTE_CHARS = 2_000

@@ -21,7 +21,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.topics import TOPIC_OF, TOPICS
-from quorum.streams.kafka.reading import entries_of, read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.ops.bookview import BookView
@@ -135,12 +136,12 @@ class Stage:
     def journal(self, kind: type[E], since: int = 0) -> list[E]:
         """Return the book's journal entries of a type that were observed after `since`, in ns."""
         records = read_back(self.kafka, JOURNAL, partition_of(BOOK), 0)
-        entries = (entry for record in records for entry in entries_of(record.value()))
+        entries = (entry for record in records for entry in entries_of(record))
         return [each for each in entries if isinstance(each, kind) and each.book == BOOK and each.observed_at > since]
 
     def emitted(self, kind: type[E]) -> Iterator[E]:
         """Yield the book's events of a type, from their own topic."""
         topic = next(topic for topic in TOPICS if topic.name == TOPIC_OF[kind])
         for record in read_back(self.kafka, topic.name, partition_of(BOOK) % topic.partitions, 0):
-            if (event := read_own(record.value(), kind)) and event.book == BOOK:
+            if (event := read_own(record, kind)) and event.book == BOOK:
                 yield event

@@ -7,7 +7,6 @@ stored whole.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -31,11 +30,10 @@ from quorum.connectors.lake.layout import (
 )
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
+from quorum.schemas.fields import BOOK_NAME
 
 TOPIC = "journal"
 RECORDS = "records"
-_BOOK = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
-"""Valid names of books, which become folder names."""
 _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _RECORDS = RECORD_COLUMNS.append(pa.field("entries", pa.int32()))
 _ENTRIES = pa.schema([*EVENTS, ("partition", pa.int32()), ("offset", pa.int64()), ("entry", pa.int32())])
@@ -94,7 +92,7 @@ def _entries(record: KafkaRecord) -> list[_Entry] | None:
             event = decode_own(line)
         except _UNREADABLE:
             return None
-        if not _BOOK.fullmatch(event.book):
+        if not BOOK_NAME.fullmatch(event.book):
             return None
         found.append(_Entry(event, line, record.offset, position))
     return found

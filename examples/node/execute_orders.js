@@ -146,6 +146,16 @@ async function take(event, partition) {
 // Use a new consumer group at every start and commit no offsets: `fills` records what has been done.
 const reader = () => kafka.consumer({ groupId: `${namespace}execute-orders-${process.pid}-${Date.now()}` });
 
+// Anyone who writes to a topic chooses its bytes, so report a bad record and go on. Errors of Kafka end the program.
+async function read({ topic: name, partition, message }, handle) {
+  try {
+    await handle(JSON.parse(message.value), partition);
+  } catch (error) {
+    if (![SyntaxError, TypeError, RangeError].some((kind) => error instanceof kind)) throw error;
+    console.error(`execute_orders.js: skipped the record at ${name}/${partition}/${message.offset}: ${error.name}`);
+  }
+}
+
 async function readBack(name, handle) {
   const admin = kafka.admin();
   await admin.connect();
@@ -161,8 +171,9 @@ async function readBack(name, handle) {
   await new Promise((resolve, reject) => {
     consumer.on(consumer.events.CRASH, ({ payload }) => reject(payload.error));
     consumer.run({
-      eachMessage: async ({ partition, message }) => {
-        await handle(JSON.parse(message.value));
+      eachMessage: async (record) => {
+        const { partition, message } = record;
+        await read(record, handle);
         if (BigInt(message.offset) + 1n >= left.get(partition)) left.delete(partition);
         if (!left.size) resolve();
       },
@@ -179,7 +190,7 @@ async function main() {
   await consumer.connect();
   await consumer.subscribe({ topics: ["books", "orders", "ticks"].map(topic), fromBeginning: true });
   consumer.on(consumer.events.CRASH, () => process.exit(1)); // the supervisor restarts it
-  await consumer.run({ eachMessage: async ({ partition, message }) => take(JSON.parse(message.value), partition) });
+  await consumer.run({ eachMessage: (record) => read(record, take) });
 }
 
 main().catch((error) => {

@@ -59,6 +59,7 @@ from quorum.schemas.book.settings import (
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
+from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.prompts import Prompt
 
 PromptVersion = Literal["v1", "v2"]
@@ -295,7 +296,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 class Book(Section, frozen=True, kw_only=True):
     """All settings of a book."""
 
-    name: Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9-]{0,62}$")]
+    name: Annotated[str, Meta(pattern=f"^{BOOK_NAME.pattern}$")]
     instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=64)]
     archive: str = ""
     """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
@@ -388,7 +389,7 @@ def book_of(settings: str) -> Book:
     """
     try:
         return decode_book(settings.encode())
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         raise BookError(f"the book's settings cannot be read by this version: {error}") from None
 
 

@@ -13,6 +13,7 @@ from quorum.agents.calendar import calendars
 from quorum.connectors.alerts.routes import Routes
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -20,7 +21,6 @@ from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
 from quorum.streams.alerts.events import breaker_incident
 from quorum.streams.alerts.outbox import Outbox, notice_of
-from quorum.streams.kafka.reading import UNREADABLE
 from quorum.streams.ops.bookview import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
 

@@ -30,7 +30,8 @@ from quorum.schemas.events.control import TradeConfirmed, TradeDeclined
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.kafka.reading import newest_first, read_own
+from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.ops.bookview import trade_of
 from quorum.streams.ops.commands import command
@@ -125,7 +126,7 @@ class Links:
         """Return the trade if it still waits."""
         overview, blocks = Overview(), list[list[Event]]()
         for block in newest_first(self._kafka, _DECISIONS, partition_of(grant.book)):
-            blocks.append([event for message in block if (event := read_own(message.value(), Event))])
+            blocks.append([event for message in block if (event := read_own(message, Event))])
             if any(event.id == grant.confirmation for event in blocks[-1]):
                 break
         for event in chain.from_iterable(reversed(blocks)):

@@ -36,7 +36,8 @@ from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
-from quorum.streams.kafka.reading import read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
 from quorum.streams.kafka.wire import BOOKS, EXECUTORS, JOURNAL, PROGRESS, headers_of
@@ -137,7 +138,7 @@ class Alerter:
             self._unread.discard((topic, partition))
         elif topic == JOURNAL:
             self._conditions.on_journal(message.value() or b"", message.timestamp()[1] * NS_PER_MS)
-        elif event := read_own(message.value(), Event):
+        elif event := read_own(message, Event):
             if topic in SCANNED:
                 self._offsets[f"{topic}/{partition}"] = (message.offset() or 0) + 1
                 report(event, outbox, time.time_ns())
@@ -206,8 +207,7 @@ class Alerter:
 
 
 def _change_of(message: Message) -> Change | None:
-    value = message.value()
-    return (message.key() or b"").decode(errors="replace") if value is None else read_own(value, Event)
+    return (message.key() or b"").decode(errors="replace") if message.value() is None else read_own(message, Event)
 
 
 def _ping(url: str) -> None:

@@ -26,9 +26,10 @@ from faust.types.tuples import ConsumerMessage
 
 from quorum.schemas.book.book import Book
 from quorum.streams.desk.worker import DeskPartition
-from quorum.streams.kafka import faust as fausthost
-from quorum.streams.kafka.faust import CommittedConsumer, CommittedThread
+from quorum.streams.kafka.faust import running as fausthost
+from quorum.streams.kafka.faust.running import CommittedConsumer, CommittedThread
 from quorum.streams.kafka.publisher import Publisher
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL
 
@@ -107,7 +108,9 @@ def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path 
 
 def _process(desk: DeskAgent, records: Records, ended: threading.Event) -> None:
     """Process records until the agent has ended. The next desk finds the rest by the books' positions."""
-    desk.process(records[0].partition, ((each.offset, each.value or b"") for each in records if not ended.is_set()))
+    pending = (each for each in records if not ended.is_set())
+    converted = (JournalRecord(each.partition, each.offset, each.value or b"", each.headers) for each in pending)
+    desk.process(records[0].partition, converted)
 
 
 class DeskAgent:
@@ -129,8 +132,8 @@ class DeskAgent:
         """Stop publishing decisions. A record in progress fails."""
         self._publisher.close()
 
-    def process(self, partition: int, records: Iterable[tuple[int, bytes]]) -> None:
-        """Process consecutive records of a journal partition, given by offset and value."""
+    def process(self, partition: int, records: Iterable[JournalRecord]) -> None:
+        """Process consecutive records of a journal partition."""
         self.is_idle = False
         desk = self.partitions.get(partition)
         if desk is None:

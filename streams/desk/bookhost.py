@@ -165,7 +165,7 @@ class BookHost:
                 return False
         except UntrustedError as error:
             self.await_trust(error.code, saved.seq + 1, saved.observed_at)
-        except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError):
+        except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error):
             return False
         self.running, self.software, self._estimate = running, state.software, None
         self.orders, self.requests, self.outputs = state.orders, state.requests, state.outputs

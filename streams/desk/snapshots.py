@@ -9,18 +9,20 @@ from collections.abc import Callable, Mapping
 from logging import getLogger
 from typing import Protocol
 
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.kafka.reading import newest_first, read_own
+from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.records import header_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import OFFSET, SNAPSHOTS, headers_of, key_of
 from quorum.streams.monitoring import metrics
 
 DELIVERY_TIMEOUT_MS = 20_000
 FLUSH_TIMEOUT_S = 5.0
+MAX_OFFSET_DIGITS = 18
 log = getLogger("quorum.snapshots")
 
 
@@ -48,10 +50,10 @@ def restore(
     for block in newest_first(kafka, topic, partition) if pending else ():
         for message in reversed(block):
             key = pending.get(message.key() or b"")
-            at = int(dict(message.headers() or ()).get(OFFSET) or -1)
+            at = _offset_of(message)
             if key is None or (before is not None and not 0 <= at <= before):
                 continue
-            saved = read_own(message.value(), StateSaved)
+            saved = read_own(message, StateSaved)
             if saved is not None and books[key].restore(saved):
                 starts[key] = max(0, at)
                 del pending[key.encode()]
@@ -62,13 +64,19 @@ def restore(
     return starts
 
 
+def _offset_of(message: Message) -> int:
+    """Return the journal offset from which a state resumes; -1 if its header has none."""
+    digits = header_of(message, OFFSET) or b""
+    return int(digits) if digits.isdigit() and len(digits) <= MAX_OFFSET_DIGITS else -1
+
+
 class Snapshots:
     """Sends states to their topic with its own producer, so that no output queues behind a state."""
 
     def __init__(self, kafka: Kafka) -> None:
         """Create the producer; it connects with the first state."""
         self._kafka = kafka
-        self._producer = Producer(kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS, compression_type="lz4"))
+        self._producer = Producer(kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS))
 
     def save(self, saved: StateSaved, offset: int) -> None:
         """Send a state without waiting for delivery; a later `poll` reports failures.

@@ -27,7 +27,8 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.letters import Record, refusal
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import entries_of, newest_position, newest_progress, read_back, read_own
+from quorum.streams.kafka.reading import newest_position, newest_progress, read_back
+from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, JOURNAL
 from quorum.streams.monitoring.metrics import DeskMeter
@@ -77,17 +78,18 @@ class DeskPartition:
         """The books by name; empty before the first record."""
         return self._hosts
 
-    def process(self, records: Iterable[tuple[int, bytes]]) -> None:
-        """Process journal records, given by offset and value, and return once all resulting events are delivered.
+    def process(self, records: Iterable[JournalRecord]) -> None:
+        """Process journal records, and return once all resulting events are delivered.
 
         It waits for the broker and reports progress once for all of them, so a desk that is behind catches up.
         Raises KafkaError if the events could not be sent. The state is then unusable and the worker must end.
         """
         sent = self._publisher.sent
-        for offset, value in records:
-            by_book = _by_book(value)
-            if value and not by_book:
-                self._set_aside(Record(JOURNAL, self._partition, offset, 0, value))
+        for record in records:
+            offset, entries = record.offset, record.entries()
+            if entries is None:
+                self._set_aside(Record(JOURNAL, self._partition, offset, 0, record.value))
+            by_book = _by_book(entries or ())
             has_new_trust = any(host.untrusted and is_trusted(host.untrusted) for host in self._hosts.values())
             if self._offset is None or has_new_trust or self._has_gaps(by_book):
                 self._report(sent)
@@ -229,7 +231,7 @@ class DeskPartition:
             at = cast("int", message.offset())
             if at >= offset and not silent:
                 break
-            by_book = _by_book(message.value() or b"")
+            by_book = _by_book(entries_of(message))
             self._feed({name: entries for name, entries in by_book.items() if name in self._hosts}, silent)
             self._publisher.poll()
             records += 1
@@ -253,7 +255,7 @@ class DeskPartition:
         own, and send the orders that it would have placed instead.
         """
         for message in read_back(self._kafka, BOOKS, self._partition, 0) if names else ():
-            change = read_own(message.value(), SoftwareChanged)
+            change = read_own(message, SoftwareChanged)
             if change is not None and change.book in names:
                 software = Software(change.version, change.code_sha256)
                 if software != this_software():
@@ -305,9 +307,9 @@ def _takeover_error(host: BookHost, published: JournalProcessed) -> StoppedError
     return StoppedError("software", published.id, published.seq, reason)
 
 
-def _by_book(value: bytes) -> dict[str, list[Event]]:
+def _by_book(entries: Iterable[Event]) -> dict[str, list[Event]]:
     """Return the entries of a journal record by book."""
-    entries: dict[str, list[Event]] = {}
-    for entry in entries_of(value):
-        entries.setdefault(entry.book, []).append(entry)
-    return entries
+    by_book: dict[str, list[Event]] = {}
+    for entry in entries:
+        by_book.setdefault(entry.book, []).append(entry)
+    return by_book

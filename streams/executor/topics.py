@@ -22,7 +22,8 @@ from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import RETRY_S, newest_first, newest_position, read_back, read_own
+from quorum.streams.kafka.reading import RETRY_S, newest_first, newest_position, read_back
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
 from quorum.streams.kafka.wire import EXECUTORS, FILLS, ORDERS, headers_of, key_of
@@ -47,7 +48,7 @@ def history(kafka: Kafka, book: str) -> tuple[list[Event], int]:
     _await_commits(kafka, FILLS, partition)
     answers = list(read_back(kafka, FILLS, partition, 0))  # first, so that none answers an order that is not read
     orders = list(read_back(kafka, ORDERS, partition, 0))
-    fills = [event for each in answers if (event := read_own(each.value(), Event)) and _belongs(event, FILLS, book)]
+    fills = [event for each in answers if (event := read_own(each, Event)) and _belongs(event, FILLS, book)]
     requests = list(_requests(orders, book))
     if lost := {each.order for each in fills if isinstance(each, PlacementStarted)} - {each.id for each in requests}:
         raise KafkaError(f"topic {ORDERS} lacks {len(lost):,} of the orders that {book} has placed; {REMEDY}")
@@ -59,7 +60,7 @@ def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | Non
     _await_commits(kafka, EXECUTORS, 0)
     for block in newest_first(kafka, EXECUTORS, 0):
         for message in reversed(block):
-            report = read_own(message.value(), ExecutorReported)
+            report = read_own(message, ExecutorReported)
             if report is not None and (report.book, report.venue) == (book, venue):
                 return report
     return None

@@ -12,6 +12,7 @@ from logging import getLogger
 from typing import cast
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
+from confluent_kafka import KafkaError as Code
 
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
@@ -19,7 +20,7 @@ from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_own
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import BOOKS
 
@@ -84,19 +85,21 @@ class Registry:
     def refresh(self, wait_s: float = 0.0) -> bool:
         """Process new records. Return whether there were any."""
         if self._consumer is None:
-            self._consumer = Consumer(self._kafka.consumer("registry") | {"auto.offset.reset": "earliest"})
+            settings = self._kafka.consumer("registry", enable_partition_eof=True)
+            self._consumer = Consumer(settings | {"auto.offset.reset": "earliest"})
             self._consumer.assign([TopicPartition(self._kafka.name(BOOKS), n, at) for n, at in self._next.items()])
         messages = self._consumer.consume(1_000, wait_s)
         for message in messages:
             error = message.error()
-            if error is not None:
+            if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name
                 raise KafkaException(error)
-            self._next[cast("int", message.partition())] = cast("int", message.offset()) + 1
-            self._apply(message.value())
+            # The end of a partition may lie beyond its last record: transaction markers take offsets too.
+            self._next[cast("int", message.partition())] = cast("int", message.offset()) + (error is None)
+            if error is None and (event := read_own(message, Event)):
+                self._apply(event)
         return bool(messages)
 
-    def _apply(self, value: bytes | None) -> None:
-        event = read_own(value, Event)
+    def _apply(self, event: Event) -> None:
         if isinstance(event, BookChanged) and event.book not in self._retired:  # desks may resend it
             try:
                 book = book_of(event.settings)
@@ -105,6 +108,9 @@ class Registry:
                     "book ignored: this version cannot read its settings",
                     extra={"book": event.book, "error": str(error)},
                 )
+                return
+            if book.name != event.book:
+                log.error("settings ignored: they are another book's", extra={"book": event.book})
                 return
             self._started_at = {book.name: event.observed_at} | self._started_at
             self._running = self._running | {book.name: book}

@@ -19,9 +19,10 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.journal.intake import REMEMBERED_IDS
 from quorum.streams.kafka.reading import newest_first, newest_position
+from quorum.streams.kafka.records import EntryHead, JournalRecord
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
-from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, headers_of, key_of, pack, position_of, unpack
+from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, headers_of, key_of, pack
 
 MAX_FRAME_BYTES = 400_000
 PRODUCERS = 3
@@ -74,20 +75,17 @@ class Journal:
         newest: Position | None = None
         identities: list[str] = []
         for block in newest_first(self._kafka, JOURNAL, self._partition):
-            frames = [(message, position) for message in block if (position := position_of(message.headers()))]
+            frames = [frame for message in block if (frame := JournalRecord.of(message).heads())]
             if frames and newest is None:
-                newest = frames[-1][1]
+                newest = frames[-1][0]
                 self._resume(newest)
-            identities += [
-                self._restore_entry(line) for message, _ in frames for line in unpack(message.value() or b"")
-            ]
+            identities += [self._restore_entry(head) for _, heads in frames for head in heads]
             if len(identities) >= REMEMBERED_IDS:
                 break
         return identities
 
-    def _restore_entry(self, line: bytes) -> str:
+    def _restore_entry(self, head: EntryHead) -> str:
         """Return an entry's identity and remember its time, because a journal's time never goes back."""
-        head = msgspec.json.decode(line, type=_Head)
         self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
         return f"{_TOPICS.get(head.type, JOURNAL)}/{head.id}"
 
@@ -118,13 +116,6 @@ class Journal:
             topic = self._kafka.name(TOPIC_OF[type(event)])
             producer.produce(topic, key=key_of(event), value=encode(event), headers=headers_of(event))
         producer.commit_transaction(TIMEOUT_S)
-
-
-class _Head(msgspec.Struct):
-    type: str
-    id: str
-    book: str
-    observed_at: int
 
 
 def _frames(lines: list[bytes]) -> list[list[bytes]]:

@@ -185,6 +185,9 @@ def _config(kafka: Kafka, topic: Topic, replicas: int) -> dict[str, str]:
     config = {
         "retention.ms": "-1" if is_unlimited else str(topic.retention_days * MS_PER_DAY),
         "min.insync.replicas": str(max(1, replicas - 1)),
+        # A broker accepts compressed batches that no client of ours can unpack, and that would block their partition
+        # for good. It repacks those of another codec than this, and then applies its limit on size.
+        "compression.type": "lz4" if topic.name == JOURNAL else "uncompressed",
     }
     if topic.compacted:
         config |= {

@@ -9,7 +9,8 @@ from quorum.replay.explain.finding import Marks, Span
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import newest_first, read_own
+from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 
 E = TypeVar("E", bound=Event)
@@ -47,7 +48,7 @@ class OfKafka:
                 value = message.value() or b""
                 oldest = message.timestamp()[1] * 1_000_000
                 if any(mark in value for mark in marks):
-                    event = read_own(value, Event)
+                    event = read_own(message, Event)
                     if isinstance(event, types):
                         yield event
             if read >= MAX_RECORDS or (span is not None and block and oldest < span.lo - MAX_DISORDER_NS):

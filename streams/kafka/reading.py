@@ -5,25 +5,20 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TypeVar, cast
+from typing import cast
 
-import msgspec
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
-from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.streams.kafka.records import position_of, read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL, PROGRESS, Position, position_of, unpack
+from quorum.streams.kafka.wire import JOURNAL, PROGRESS, Position
 
 TIMEOUT_S = 30.0
 RETRY_S = 0.1
 LEADERLESS = (Code.NOT_LEADER_FOR_PARTITION, Code.LEADER_NOT_AVAILABLE, Code.UNKNOWN_TOPIC_OR_PART)
-E = TypeVar("E", bound=Event)
-UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
-"""Errors that decoding raises for bytes that no worker has written."""
 MIN_BLOCK_OFFSETS = 64
 """Offsets searched first for the newest record. Each further block is eight times larger, up to `MAX_BLOCK_OFFSETS`."""
 MAX_BLOCK_OFFSETS = 4096
@@ -53,27 +48,6 @@ def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | N
         consumer.close()
 
 
-def read_own(value: bytes | None, kind: type[E]) -> E | None:
-    """Return an event that a worker has written, of any size; None if it is damaged or of another type."""
-    try:
-        event = decode_own(value or b"")
-    except UNREADABLE:
-        return None
-    return event if isinstance(event, kind) else None
-
-
-def entries_of(value: bytes | None) -> list[Event]:
-    """Return the entries of a journal record; none if one of its lines is not an entry.
-
-    No sequencer has written such a record.
-    """
-    try:
-        entries = [decode_own(line) for line in unpack(value or b"")]
-    except UNREADABLE:
-        return []
-    return entries if all(entry.book and entry.seq for entry in entries) else []
-
-
 def bounds(kafka: Kafka, topic: str, partition: int) -> tuple[int, int]:
     """Return the first available offset and the next one to be written."""
     consumer = Consumer(kafka.consumer("reader"))
@@ -94,7 +68,7 @@ def newest_position(kafka: Kafka, partition: int) -> Position:
     """Return how far a journal partition has come, according to its sequencer's newest record."""
     for block in newest_first(kafka, JOURNAL, partition):
         for message in reversed(block):
-            if (position := position_of(message.headers())) is not None:
+            if (position := position_of(message)) is not None:
                 return position
     return Position()
 
@@ -120,7 +94,7 @@ def newest_progress(kafka: Kafka, partition: int, books: Iterable[str]) -> dict[
     newest: dict[str, JournalProcessed] = {}
     for block in islice(newest_first(kafka, PROGRESS, partition), MAX_PROGRESS_BLOCKS):
         for message in reversed(block):
-            progress = read_own(message.value(), JournalProcessed)
+            progress = read_own(message, JournalProcessed)
             if progress is not None and progress.key in missing:  # only the desk uses the book's name as key
                 newest[progress.key] = progress
                 missing.remove(progress.key)

@@ -8,10 +8,11 @@ the last record of a partition is all that a sequencer needs to resume.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Annotated
 
 import msgspec
 
+from quorum.schemas.fields import Count, Name
 from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.schemas.wire import KEYED_BY_BOOK, Headers, headers_of, key_of
 
@@ -38,7 +39,6 @@ __all__ = [
     "headers_of",
     "key_of",
     "pack",
-    "position_of",
     "unpack",
 ]
 JOURNAL = "journal"
@@ -59,28 +59,21 @@ OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
+_Partition = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,4}\Z")]
 
 
 class Position(msgspec.Struct, frozen=True):
     """How far a journal partition has come."""
 
-    seqs: dict[str, int] = {}
+    seqs: dict[Name, Count] = {}
     """Last position in each book's journal."""
-    offsets: dict[str, dict[str, int]] = {}
+    offsets: dict[str, dict[_Partition, Count]] = {}
     """Next offset to read, by input topic and partition."""
 
 
 def frame_headers(position: Position, count: int) -> Headers:
     """Return the headers of a journal record with `count` entries."""
     return [("type", b"frame"), ("count", b"%d" % count), ("position", msgspec.json.encode(position))]
-
-
-def position_of(headers: Any) -> Position | None:  # noqa: ANN401 - as the client types them
-    """Return the position that a journal record contains; None if no sequencer wrote the record."""
-    try:
-        return msgspec.json.decode(dict(headers or ())["position"], type=Position)
-    except (KeyError, TypeError, msgspec.MsgspecError):
-        return None
 
 
 def pack(lines: Sequence[bytes]) -> bytes:

@@ -27,6 +27,7 @@ from quorum.schemas.errors import KafkaError, QuorumError, StoreError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
+from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, locate
 from quorum.streams.monitoring.health import Health
@@ -272,4 +273,4 @@ def fields_of(messages: Sequence[Message], expected: int) -> Fields:
         messages, offsets = [*compress(messages, rises)], [*compress(offsets, rises)]
     stamps = [*chain.from_iterable(map(Message.timestamp, messages))]
     keys, values = [*map(Message.key, messages)], [*map(Message.value, messages)]
-    return Fields(offsets, stamps[1::2], stamps[::2], keys, all_packed(map(Message.headers, messages)), values)
+    return Fields(offsets, stamps[1::2], stamps[::2], keys, all_packed(headers_in(messages)), values)

@@ -20,7 +20,8 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.reading import entries_of, read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, BY_BOOK, JOURNAL, PROGRESS
 
@@ -76,7 +77,7 @@ def _processed(kafka: Kafka, name: str) -> int:
     seqs = [
         progress.seq
         for message in read_back(kafka, PROGRESS, partition_of(name), 0)
-        if message.key() == name.encode() and (progress := read_own(message.value(), JournalProcessed)) is not None
+        if message.key() == name.encode() and (progress := read_own(message, JournalProcessed)) is not None
     ]
     if seqs:
         return max(seqs)
@@ -88,7 +89,7 @@ def _processed(kafka: Kafka, name: str) -> int:
 def _journal(kafka: Kafka, name: str, last: int) -> Iterator[Event]:
     """Yield the book's entries up to `last`."""
     for message in read_back(kafka, JOURNAL, partition_of(name), 0):
-        for entry in entries_of(message.value()):
+        for entry in entries_of(message):
             if entry.book == name:
                 if entry.seq > last:
                     return
@@ -99,6 +100,6 @@ def _derived(kafka: Kafka, name: str, topic: str, last: int) -> Iterator[Event]:
     partitions = [partition_of(name)] if topic in BY_BOOK else range(PARTITIONS_OF[topic])
     for partition in partitions:
         for message in read_back(kafka, topic, partition, 0):
-            event = read_own(message.value(), Event)
+            event = read_own(message, Event)
             if event is not None and event.book == name and event.seq <= last:
                 yield event

@@ -25,6 +25,7 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.writer import Writer
 
@@ -162,7 +163,7 @@ class _ExistingRecords:
 def record_of(message: Message) -> KafkaRecord:
     """Return a message as a record of the lake."""
     stamped, timestamp_ms = message.timestamp()
-    headers = packed(message.headers())  # type: ignore[arg-type]  # never a dict; `cast` would be a call per record
+    headers = packed(headers_in([message])[0])
     return KafkaRecord(message.offset() or 0, timestamp_ms, stamped, message.key(), headers, message.value())
 
 

@@ -162,7 +162,7 @@ class Writer:
 
     def _producer(self, **settings: Any) -> Producer:  # noqa: ANN401 - librdkafka's own values
         own = {"delivery.report.only.error": True, "on_delivery": self._on_delivery, "linger.ms": 20}
-        compression = "lz4" if self._topic in INTERNAL else "none"
+        compression = "lz4" if self._topic == JOURNAL else "none"
         return Producer(self._kafka.producer(compression_type=compression, **settings) | own)
 
     def _on_delivery(self, error: ClientError | None, _message: Message) -> None:

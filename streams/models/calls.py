@@ -18,7 +18,8 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted
-from quorum.streams.kafka.reading import LEADERLESS, RETRY_S, TIMEOUT_S, bounds, read_back, read_own
+from quorum.streams.kafka.reading import LEADERLESS, RETRY_S, TIMEOUT_S, bounds, read_back
+from quorum.streams.kafka.records import header_of, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import CALLS, headers_of, key_of
@@ -141,11 +142,11 @@ class Written(NamedTuple):
 def read_since(kafka: Kafka, topic: str, partition: int, start: int) -> Iterator[Written]:
     """Yield the records of a partition from an offset to its current end."""
     for message in read_back(kafka, topic, partition, start):
-        writer = dict(message.headers() or ()).get(WRITER)
+        writer = header_of(message, WRITER)
         yield Written(
             f"{topic}/{partition}/{message.offset()}",
-            read_own(message.value(), Event),
-            writer.decode(errors="replace") if isinstance(writer, bytes) else "",
+            read_own(message, Event),
+            (writer or b"").decode(errors="replace"),
         )
 
 

@@ -375,7 +375,7 @@ def askable(books: Sequence[Book]) -> list[Book]:
     for book in books:
         try:
             model_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0)
-        except BookError as error:
+        except (BookError, LookupError) as error:  # settings on `books` may be forged, and name an undefined model
             log.error("models cannot be called", extra={"book": book.name, "error": str(error)})  # noqa: TRY400
         else:
             found.append(book)

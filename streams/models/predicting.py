@@ -21,10 +21,12 @@ from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import Author, LivePredictor
+from quorum.streams.crashes import note_crash
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.denials import explain_failure
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import bounds, entries_of
+from quorum.streams.kafka.reading import bounds
+from quorum.streams.kafka.records import entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.models.calls import offset_at
@@ -84,6 +86,9 @@ class Predictors:
                 reason = explain_failure(self._kafka, "gateway", error)
                 log.warning("restarting after a failure", extra={"book": book.name, "error": reason})
                 ended.wait(RETRY_S)
+            except Exception:  # noqa: BLE001 - the model must not stay silent for good
+                note_crash(f"model of {book.name}")
+                ended.wait(RETRY_S)
 
     def _follow(self, book: Book, predictor: LivePredictor, publisher: Publisher, ended: threading.Event) -> None:
         kafka, partition = self._kafka, partition_of(book.name)
@@ -113,7 +118,7 @@ def _entries(messages: Sequence[Message]) -> Iterator[Event]:
     for message in messages:
         if error := message.error():
             raise KafkaException(error)
-        yield from entries_of(message.value())
+        yield from entries_of(message)
 
 
 def _publish(publisher: Publisher, events: Sequence[Event]) -> None:

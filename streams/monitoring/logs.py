@@ -62,17 +62,18 @@ def _send(handler: logging.Handler, formatter: logging.Formatter, level: int) ->
 class Repeats(logging.Filter):
     """Passes each message of a library once per `EVERY_S`: while a broker is away, its client logs 50 times a second.
 
-    The next such line contains the number of suppressed ones as `repeated`. Quorum's own messages always pass.
+    The next such line contains the number of suppressed ones as `repeated`. Loggers under `exempt` always pass.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, exempt: str = OWN_LOGGER) -> None:
         super().__init__()
+        self._exempt = exempt
         self._last: dict[tuple[str, ...], float] = {}
         self._suppressed: Counter[tuple[str, ...]] = Counter()
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Return whether to write the line."""
-        if record.name.partition(".")[0] == OWN_LOGGER:
+        if record.name.partition(".")[0] == self._exempt:
             return True
         message_key: tuple[str, ...] = (record.name, str(record.msg))
         if record.name == CLIENT_LOG.name and isinstance(record.args, tuple):

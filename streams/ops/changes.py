@@ -13,7 +13,8 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import entries_of, read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, JOURNAL
 from quorum.streams.ops.operators import signed
@@ -27,7 +28,7 @@ def present_state(kafka: Kafka, name: str, named: Sequence[Code] = ()) -> BookHo
     host = BookHost(name, named=named)
     start = restore(kafka, partition_of(name), {name: host})[name]
     for message in read_back(kafka, JOURNAL, partition_of(name), start):
-        host.feed([entry for entry in entries_of(message.value()) if entry.book == name])
+        host.feed([entry for entry in entries_of(message) if entry.book == name])
     if host.untrusted and host.failure:
         raise BookError(host.failure.error)
     return host
@@ -35,7 +36,7 @@ def present_state(kafka: Kafka, name: str, named: Sequence[Code] = ()) -> BookHo
 
 def code_run_by(kafka: Kafka, name: str) -> list[Code]:
     """Return every Python file in the settings that a book has had, oldest first."""
-    changes = (read_own(message.value(), BookChanged) for message in read_back(kafka, BOOKS, partition_of(name), 0))
+    changes = (read_own(message, BookChanged) for message in read_back(kafka, BOOKS, partition_of(name), 0))
     books = (book_of(change.settings) for change in changes if change is not None and change.book == name)
     return list(dict.fromkeys(code for book in books for code in book.code))
 

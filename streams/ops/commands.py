@@ -9,11 +9,10 @@ from itertools import islice
 from typing import TypeVar
 
 import msgspec
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Message, TopicPartition
 
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
-from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import (
@@ -32,9 +31,10 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import newest_first, read_own
+from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.records import JournalRecord, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PROGRESS, unpack
+from quorum.streams.kafka.wire import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PROGRESS
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.operators import signed
 from quorum.streams.ops.outcome import Outcome
@@ -68,8 +68,8 @@ def command(kafka: Kafka, unsigned: Command, wait_s: float, *, sign: bool = True
     publisher.send(event)
     publisher.confirm()
     starts = [TopicPartition(kafka.name(topic), n, high) for (topic, n), (_, high) in bounds.items()]
-    for topic, value in _records(kafka, starts, until):
-        found = _in_journal(value, event.id) if topic == kafka.name(JOURNAL) else _refusal(value, event.id)
+    for message in _records(kafka, starts, until):
+        found = (_in_journal if message.topic() == kafka.name(JOURNAL) else _refusal)(message, event.id)
         if found is not None:
             return found if found.refused else wait_for_effect(kafka, event, found.seq, until)
     return Outcome()
@@ -119,7 +119,7 @@ def emitted_at(kafka: Kafka, topic: str, book: str, seq: int) -> Iterator[Event]
     """Yield the events on a topic that followed from a book's journal entry `seq`."""
     blocks = newest_first(kafka, topic, 0 if topic == ALERTS else partition_of(book))
     for block in islice(blocks, MAX_ANSWER_BLOCKS):
-        events = (read_own(message.value(), Event) for message in block)
+        events = (read_own(message, Event) for message in block)
         own = [each for each in events if each is not None and each.book == book]
         yield from (each for each in own if each.seq == seq)
         if any(0 < each.seq < seq for each in own):
@@ -138,7 +138,7 @@ def positions_of(kafka: Kafka, book: str) -> dict[str, Decimal]:
     flat_at, newest = 0, dict[str, PositionChanged]()
     for block in newest_first(kafka, PORTFOLIO, partition_of(book)):
         for message in block:
-            event = read_own(message.value(), Event)
+            event = read_own(message, Event)
             if event is None or event.book != book:
                 continue
             if isinstance(event, EquityMarked) and not event.gross_exposure:
@@ -152,8 +152,8 @@ def positions_of(kafka: Kafka, book: str) -> dict[str, Decimal]:
     return {name: event.quantity for name, event in newest.items() if event.quantity and event.seq > flat_at}
 
 
-def _records(kafka: Kafka, starts: list[TopicPartition], until: float) -> Iterator[tuple[str, bytes]]:
-    """Yield topic and value of each record from these offsets on, until the time is up."""
+def _records(kafka: Kafka, starts: list[TopicPartition], until: float) -> Iterator[Message]:
+    """Yield the records from these offsets on, until the time is up."""
     consumer = Consumer(kafka.consumer("operator") | {"auto.offset.reset": "earliest"})
     try:
         consumer.assign(starts)
@@ -162,27 +162,19 @@ def _records(kafka: Kafka, starts: list[TopicPartition], until: float) -> Iterat
                 error = message.error()
                 if error is not None:
                     raise KafkaError(f"Kafka at {kafka.bootstrap}: {error.str()}")
-                yield message.topic() or "", message.value() or b""
+                yield message
     finally:
         consumer.close()
 
 
-class _Entry(msgspec.Struct):
-    id: str
-    seq: int
+def _in_journal(message: Message, event_id: str) -> Outcome | None:
+    _, heads = JournalRecord.of(message).heads() or (None, ())
+    return next((Outcome(seq=head.seq) for head in heads if head.id == event_id), None)
 
 
-def _in_journal(frame: bytes, event_id: str) -> Outcome | None:
-    for line in unpack(frame):
-        entry = msgspec.json.decode(line, type=_Entry)
-        if entry.id == event_id:
-            return Outcome(seq=entry.seq)
-    return None
-
-
-def _refusal(value: bytes, event_id: str) -> Outcome | None:
+def _refusal(message: Message, event_id: str) -> Outcome | None:
     """Return the refusal of the event, if this is its dead letter: the letter's key is the id of the event."""
-    letter = decode(value)
-    if isinstance(letter, RecordRefused) and letter.key == event_id[:100]:
+    letter = read_own(message, RecordRefused)
+    if letter is not None and letter.key == event_id[:100]:
         return Outcome(refused=letter.reason)
     return None

@@ -10,6 +10,7 @@ import time
 from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping
+from logging import getLogger
 from operator import attrgetter
 
 from confluent_kafka import Consumer, Message, TopicPartition
@@ -35,7 +36,8 @@ from quorum.schemas.events.operations import (
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import TIMEOUT_S, entries_of, read_back, read_own
+from quorum.streams.kafka.reading import TIMEOUT_S, read_back
+from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import (
     CONTROL,
@@ -46,7 +48,6 @@ from quorum.streams.kafka.wire import (
     PROGRESS,
     REQUESTS,
     Position,
-    position_of,
 )
 from quorum.streams.models.calls import offset_at
 from quorum.streams.ops.overview import Overview
@@ -67,6 +68,7 @@ _WINDOW = (
     "Prices, texts and verdicts before {} UTC were not loaded (see --history). The highest equity before then is taken"
     " from the marks, so the breaker may measure a slightly deeper drawdown."
 )
+log = getLogger("quorum.following")
 
 
 class Follower:
@@ -83,7 +85,7 @@ class Follower:
         self.alerts: deque[AlertRaised | ProcessingFailed] = deque(maxlen=MAX_NOTICES)
         self.dead_letters: deque[RecordRefused] = deque(maxlen=MAX_NOTICES)
         self.unreadable: dict[str, str] = {}
-        """Books whose settings this version cannot read, with the reason."""
+        """Books whose settings or records this version cannot use, with the reason."""
         self._pending: dict[str, list[Event]] = defaultdict(list)
         self._skipped: dict[str, int] = {}
         """Last entry before the window, by book."""
@@ -104,10 +106,13 @@ class Follower:
         self._add_skipped_inputs(skipped)
         for messages in self._read_to_end({place: at for place, at in starts.items() if place[0] == JOURNAL}):
             self.apply(messages)
-        for book, timeline in self.timelines.items():
-            if book in self._skipped:
-                timeline.caveats.append(_WINDOW.format(moment(timeline.time_at(timeline.first_seq))))
-            timeline.state_at(timeline.last_seq)  # builds the checkpoints
+        for book, timeline in list(self.timelines.items()):
+            try:
+                if book in self._skipped:
+                    timeline.caveats.append(_WINDOW.format(moment(timeline.time_at(timeline.first_seq))))
+                timeline.state_at(timeline.last_seq)  # builds the checkpoints
+            except Exception as error:  # noqa: BLE001 - as in `apply`
+                self._give_up(book, error)
 
     def poll(self) -> list[Message]:
         """Return the records that arrive within a moment. Raises KafkaError."""
@@ -119,9 +124,14 @@ class Follower:
         for book, events in list(self._pending.items()):
             try:
                 self._extend(book, events)
-            except BookError as error:
-                self.unreadable[book] = str(error)
-                self.timelines.pop(book, None)
+            except Exception as error:  # noqa: BLE001 - one book's records must not hide the other books
+                self._give_up(book, error)
+
+    def _give_up(self, book: str, error: Exception) -> None:
+        log.error("book is no longer followed", extra={"book": book, "error": repr(error)})
+        reason = str(error) if isinstance(error, BookError) else "its records contradict each other; see the log"
+        self.unreadable[book] = reason
+        self.timelines.pop(book, None)
 
     def _extend(self, book: str, events: list[Event]) -> None:
         if book in self.unreadable:
@@ -150,15 +160,15 @@ class Follower:
             topic = self._topics[message.topic() or ""]
             if topic == JOURNAL:
                 self._on_journal(message)
-            elif (event := read_own(message.value(), Event)) and TOPIC_OF[type(event)] == topic:
+            elif (event := read_own(message, Event)) and TOPIC_OF[type(event)] == topic:
                 self._on_output(event)
 
     def _on_journal(self, message: Message) -> None:
-        for entry in entries_of(message.value()):
+        for entry in entries_of(message):
             if entry.seq > self._journaled[entry.book]:
                 self._journaled[entry.book] = entry.seq
                 self._pending[entry.book].append(entry)
-        if position := position_of(message.headers()):
+        if position := position_of(message):
             self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
 
     def _on_output(self, event: Event) -> None:
@@ -194,7 +204,7 @@ class Follower:
                 starts[topic, n] = max(low, high - MAX_OFFSETS, min(recent, high - MIN_OFFSETS))
         skipped = {}
         for n in (n for n in range(PARTITIONS) if starts[JOURNAL, n]):
-            positions = (position_of(each.headers()) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))
+            positions = (position_of(each) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))
             skipped[n] = next(filter(None, positions), Position())
         return starts, skipped
 
@@ -204,7 +214,7 @@ class Follower:
         for topic in (CONTROL, FILLS):
             for n in sorted({n for position in skipped.values() for n in position.offsets.get(topic, ())}):
                 for message in read_back(self._kafka, topic, int(n), 0):
-                    event = read_own(message.value(), Event)
+                    event = read_own(message, Event)
                     if event is None or TOPIC_OF[type(event)] != topic:
                         continue
                     book = event.key if topic == CONTROL else event.book

@@ -39,10 +39,12 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed, ProcessingFailed
+from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.records import header_of, position_of, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILLS, JOURNAL, ORDERS, PROGRESS, position_of
+from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILLS, JOURNAL, ORDERS, PROGRESS
 from quorum.streams.ops.bookview import BookView, day_of
 
 PORTFOLIO = "portfolio"
@@ -93,7 +95,7 @@ class Overview:
         """Process an event from any of the topics."""
         handler = _HANDLERS.get(type(event))
         book = event.book or event.key
-        if handler is None or not book:
+        if handler is None or not BOOK_NAME.fullmatch(book):
             return
         stream = (book, _STREAM.get(type(event), ""))
         if stream[1]:
@@ -320,7 +322,7 @@ class Watcher:
         consumer = _consumer(self._kafka)
         try:
             for _, message in _read_to_end(self._kafka, consumer, self._names, orders):
-                oldest.setdefault(message.partition() or 0, message.timestamp()[1] - CLOCKS_MS)
+                oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
             queries = [TopicPartition(self._kafka.name(FILLS), n, at_ms) for n, at_ms in oldest.items()]
             found = consumer.offsets_for_times(queries, TIMEOUT_S) if queries else []
         finally:
@@ -338,13 +340,13 @@ class Watcher:
         self._read_journal_ends()
 
     def _process(self, topic: str, message: Message) -> None:
-        kind = dict(message.headers() or ()).get("type")
+        kind = header_of(message, "type")
         if kind is not None and kind not in _HANDLED_TYPES:
             return
         try:
             self.overview.apply(decode(message.value() or b""))
         except RefusedError:
-            return  # an invalid record on an input topic; the sequencer writes it to the dead letters
+            report_skipped(message, "a record that is not an event")
 
     def _read_journal_ends(self) -> None:
         """Read the newest record of each journal partition that has grown. Other journal records are not read."""
@@ -359,7 +361,7 @@ class Watcher:
         consumer = _consumer(self._kafka)
         try:
             for _, message in _read_to_end(self._kafka, consumer, self._names, starts):
-                if (position := position_of(message.headers())) is not None:
+                if (position := position_of(message)) is not None:
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
         finally:
             consumer.close()

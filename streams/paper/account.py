@@ -365,7 +365,7 @@ class PaperBook:
             book = book_of(state.settings)
             exchange = SimulatedExchange(book)
             exchange.restore(state.exchange)
-        except (msgspec.MsgspecError, BookError):
+        except (msgspec.MsgspecError, BookError, ValueError, zlib.error):
             return False
         self._exchange = None
         self._apply_settings(book)

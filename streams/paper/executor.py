@@ -24,16 +24,19 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
+from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import entries_of, newest_position, read_back, read_own
+from quorum.streams.kafka.reading import newest_position, read_back
+from quorum.streams.kafka.records import entries_of, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
 from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, FILLS, JOURNAL, ORDERS, PROGRESS, headers_of, key_of
 from quorum.streams.monitoring import metrics
+from quorum.streams.monitoring.logs import printable
 from quorum.streams.paper.account import Answer, Order, PaperBook, snapshot_key
 from quorum.streams.paper.state import Offsets
 
@@ -118,7 +121,7 @@ class PaperExecutor:
         produced: dict[str, list[Answer]] = {name: [] for name in self._books}
         for message in read_back(self._kafka, FILLS, self._partition, start):
             self._fills_end = cast("int", message.offset()) + 1
-            answer = read_own(message.value(), Event)
+            answer = read_own(message, Event)
             if isinstance(answer, Answer) and answer.book in produced and self._fills_end > since[answer.book]:
                 produced[answer.book].append(answer)
         for name, book in self._books.items():
@@ -151,10 +154,13 @@ class PaperExecutor:
         first = self._consumer.poll(min(max((due - self._clock()) / NS_PER_S, 0.0), LONGEST_WAIT_S))
         for message in [] if first is None else [first, *self._consumer.consume(MAX_POLL_RECORDS - 1, 0)]:
             self._process(message)
-        for book in self._books.values():
+        for book in list(self._books.values()):
             if book.has_unexpected_orders:
                 self._drop_unexpected_orders(book)
-            book.advance()
+            try:
+                book.advance()
+            except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
+                self._give_up(book, error)
         self._resend_lost_orders()
         self._release()
         self._reread()
@@ -166,16 +172,16 @@ class PaperExecutor:
         if error is not None:
             raise KafkaException(error)
         topic, offset = self._topics[cast("str", message.topic())], cast("int", message.offset())
-        value = message.value()
         self._next_offsets[topic] = offset + 1
-        if value is None:
-            return  # a tombstone of a compacted topic
-        for event in _events(topic, value):
+        for event in _events(topic, message):
             book = self._book_of(event, topic)
             if book is None:
                 continue
             if topic == JOURNAL:
-                book.add_entry(offset, event)
+                try:
+                    book.add_entry(offset, event)
+                except KafkaError as gap:
+                    self._give_up(book, gap)
             elif topic == ORDERS:
                 book.add_order(offset, cast("Order", event), self._sent_at(message))
             elif topic == BOOKS:
@@ -208,8 +214,15 @@ class PaperExecutor:
         self._retired.add(name)
         self._books.pop(name, None)
 
+    def _give_up(self, book: PaperBook, error: Exception) -> None:
+        """Execute nothing more for a book whose records do not fit together. The next executor tries again."""
+        self._retire(book.name)
+        log.critical("book is no longer executed", extra={"book": book.name, "error": repr(error)})
+        text = f"paper orders are not executed until the executor is restarted: {error}"
+        self._alert(book, f"{book.seq}/stopped", printable(text)[:MAX_NOTE_CHARS])
+
     def _resend_lost_orders(self) -> None:
-        """Send orders again that their topic has lost. Raises KafkaError if the journal does not produce any."""
+        """Send orders again that their topic has lost, or give up their book if the journal produces none."""
         incomplete = [book for book in self._books.values() if book.is_missing_orders]
         if not incomplete or self._next_offsets[ORDERS] != self._orders_read:
             self._orders_read, self._complete_at = self._next_offsets[ORDERS], time.monotonic()
@@ -218,10 +231,12 @@ class PaperExecutor:
         for book in incomplete:
             orders = book.missing_orders(self._derive_orders(book))
             if not orders:
-                raise KafkaError(
+                reason = (
                     f"book {book.name}: the desk reported orders that are missing from topic {ORDERS} and cannot be "
                     "rebuilt from the journal; check that desk and executor use the same journal and release"
                 )
+                self._give_up(book, KafkaError(reason))
+                continue
             self._write(ORDERS, orders)
             log.warning("resent lost orders", extra={"book": book.name, "orders": len(orders)})
         self._complete_at = time.monotonic()
@@ -237,10 +252,10 @@ class PaperExecutor:
             log.critical("ignored orders that no desk has sent", extra={"book": book.name, "orders": unexpected})
             self._alert(book, unexpected[0], text)
 
-    def _alert(self, book: PaperBook, order: str, text: str) -> None:
+    def _alert(self, book: PaperBook, cause: str, text: str) -> None:
         publisher, now = Publisher(self._kafka), self._clock()
         fields = {"severity": "critical", "text": text}
-        publisher.send(derived_event(AlertRaised, order, f"{book.name}/executor", 0, book=book.name, at=now, **fields))
+        publisher.send(derived_event(AlertRaised, cause, f"{book.name}/executor", 0, book=book.name, at=now, **fields))
         publisher.confirm()
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
@@ -250,7 +265,7 @@ class PaperExecutor:
         for message in read_back(
             self._kafka, JOURNAL, self._partition, restore(self._kafka, self._partition, {name: host}, at)[name]
         ):
-            entries = [entry for entry in entries_of(message.value()) if entry.book == name]
+            entries = [entry for entry in entries_of(message) if entry.book == name]
             yield from (event for event in host.feed(entries) if isinstance(event, Order))
 
     def _sent_at(self, message: Message) -> int:
@@ -316,12 +331,17 @@ class PaperExecutor:
             self._fills_end = cast("int", message.offset()) + 1
 
 
-def _events(topic: str, value: bytes) -> list[Event]:
-    """Return the events in a record; none if it does not belong on its topic."""
+def _events(topic: str, message: Message) -> list[Event]:
+    """Return the events in a record; none if it does not belong on its topic and partition."""
     if topic == JOURNAL:
-        return entries_of(value)
-    event = read_own(value, Event)
-    return [] if event is None or TOPIC_OF[type(event)] != topic else [event]
+        return entries_of(message)
+    event = read_own(message, Event)
+    if event is None:
+        return []
+    if TOPIC_OF[type(event)] != topic or not event.book or partition_of(event.book) != message.partition():
+        report_skipped(message, "an event that belongs elsewhere")
+        return []
+    return [event]
 
 
 def _resume_offset(topic: str, offset: int, bounds: Mapping[str, tuple[int, int]]) -> int:

@@ -20,8 +20,9 @@ from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.admin import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import entries_of
+from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.postgres.database import connect
 from quorum.streams.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Partition, Tables
 
@@ -120,13 +121,21 @@ class Projector:
                 # The end of a partition may lie beyond its last record: transaction markers take offsets too.
                 offsets[topic, number] = offset + (error is None)
                 if error is None and message.value():
-                    entries = entries_of(message.value())
+                    entries = _events_of(topic, message)
                     if not entries:
                         self.tables.add_gap(f"{topic}/{number}/{offset}", "this version of Quorum cannot read it")
                     events += [entry for entry in entries if READ_FROM.get(type(entry)) == topic]
             self.tables.insert(events)
             self.tables.advance(offsets)
         return offsets
+
+
+def _events_of(topic: str, message: Message) -> list[Event]:
+    """Return the events of books in a record; none if it is unreadable."""
+    if topic == JOURNAL:
+        return entries_of(message)
+    event = read_own(message, Event)
+    return [event] if event is not None and event.book and event.seq else []
 
 
 def _topic_ids(kafka: Kafka) -> str:

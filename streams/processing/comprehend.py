@@ -28,7 +28,8 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.texts import SentimentMeasured
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.schemas.topics import TOPIC_OF, TOPICS
-from quorum.streams.kafka.reading import newest_first, read_own
+from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.limits import Circuit
 from quorum.streams.monitoring.metrics import COMPREHEND_HOURS, COMPREHEND_USD
@@ -115,7 +116,7 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
     partitions = next(topic.partitions for topic in TOPICS if topic.name == TOPIC)
     for partition in range(partitions):
         for block in newest_first(kafka, TOPIC, partition):
-            events = [event for each in block if (event := read_own(each.value(), SentimentMeasured))]
+            events = [event for each in block if (event := read_own(each, SentimentMeasured))]
             found |= {event.id: event for event in events if event.lexicon == NAME}
             if events and events[0].occurred_at < occurred_at:
                 break

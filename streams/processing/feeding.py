@@ -21,7 +21,8 @@ from quorum.schemas.errors import FeedError, KafkaError, RefusedError
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import newest_first, read_own
+from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
@@ -237,7 +238,7 @@ def _search_back(
     searched = 0
     for block in newest_first(kafka, topic, partition):
         for message in reversed(block):
-            event = read_own(message.value(), Event)
+            event = read_own(message, Event)
             if event is None or (type(event), event.key) not in topic_streams:
                 continue
             ids.append(event.id)

@@ -28,8 +28,8 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.kafka.faust import COMMIT_S, make_app, run_app
-from quorum.streams.kafka.fetching import FetchConsumer, Fetched, FetchTransport, OneWorker
+from quorum.streams.kafka.faust.fetching import FetchConsumer, Fetched, FetchTransport, OneWorker
+from quorum.streams.kafka.faust.running import COMMIT_S, make_app, run_app
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka

@@ -19,12 +19,12 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.membership import Part
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.lake.export import Exported, export
 from quorum.streams.live import DeskPart
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
+from quorum.streams.supervision import Part
 
 END_S = 30.0
 log = getLogger("quorum.rehearsal")

@@ -35,6 +35,7 @@ from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.sequencer import INPUTS
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.letters import Record
+from quorum.streams.kafka.records import header_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import FILLS, PROGRESS, REQUESTS, headers_of, key_of
 from quorum.streams.paper.account import PaperBook, snapshot_key
@@ -79,6 +80,9 @@ class RehearsalExecutor(PaperExecutor):
             self._write(PROGRESS, [progress])
             self._reported = progress
 
+    def _give_up(self, _book: PaperBook, error: Exception) -> None:
+        raise error  # it is the only book
+
     def _sent_at(self, _message: Message) -> int:
         return 0  # on archive time, no order is late
 
@@ -86,8 +90,8 @@ class RehearsalExecutor(PaperExecutor):
         if message.error() is None and message.key() == passed_key(self._book.name).encode():
             self._next_offsets[PROGRESS] = cast("int", message.offset()) + 1
             passed = decode_own(message.value() or b"")
-            row = dict(message.headers() or ()).get(ROW)
-            self._book.advance_exchange(passed.observed_at, decode_own(cast("bytes", row)) if row else None)
+            row = header_of(message, ROW)
+            self._book.advance_exchange(passed.observed_at, decode_own(row) if row else None)
             self._last_cause = passed.id
         elif message.error() is not None or message.key() != snapshot_key(self._book.name).encode():
             super()._process(message)
@@ -302,7 +306,7 @@ class RehearsalSequencer:
         place = cast("int", message.partition()), cast("int", message.offset())
         self._journal.offsets.setdefault(topic, {})[str(place[0])] = place[1] + 1
         accepted = self._intake.accept(Record(topic, *place, 0, message.value()), LATEST_NS)
-        ordinal = dict(message.headers() or ()).get(ORDINAL)
+        ordinal = header_of(message, ORDINAL)
         if isinstance(accepted, RecordRefused):
             self._refused.append(accepted)
         if ordinal is not None:

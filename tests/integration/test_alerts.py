@@ -29,7 +29,8 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.streams.alerts.links import Links
 from quorum.streams.alerts.outbox import notice_of
-from quorum.streams.kafka.reading import read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake import archiver, segments
 from quorum.streams.models.accounts import alert_of
@@ -67,7 +68,7 @@ def start_alerts(session: Session, routes: str) -> Any:
 
 
 def events_on(kafka: Kafka, topic: str) -> list[Event | None]:
-    return [read_own(message.value(), Event) for message in read_back(kafka, topic, 0, 0)]
+    return [read_own(message, Event) for message in read_back(kafka, topic, 0, 0)]
 
 
 def test_two_workers_and_a_kill_lose_nothing_and_repeat_only_the_send_in_flight(

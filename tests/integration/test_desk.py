@@ -27,6 +27,7 @@ from quorum.streams.desk.progress import processed
 from quorum.streams.desk.worker import SNAPSHOTS_AT_ONCE, DeskPartition
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import (
     BOOKS,
@@ -76,7 +77,7 @@ class Mortal(Publisher):
 kafka = Kafka(bootstrap=arguments["bootstrap"], namespace=arguments["namespace"])
 partition = desk.DeskPartition(kafka, arguments["partition"], [book_of()], Mortal(kafka))
 for message in read_back(kafka, JOURNAL, arguments["partition"], arguments["offset"]):
-    partition.process([(message.offset(), message.value())])
+    partition.process([desk.JournalRecord.of(message)])
 """
 
 
@@ -132,7 +133,7 @@ def process_all(kafka: Kafka, start: int = 0, **changes: object) -> DeskPartitio
     publisher = Publisher(kafka)
     desk = DeskPartition(kafka, PARTITION, [book], publisher)
     for message in read_back(kafka, JOURNAL, PARTITION, start):
-        desk.process([(message.offset() or 0, message.value() or b"")])
+        desk.process([JournalRecord.of(message)])
     publisher.confirm()
     return desk
 
@@ -166,7 +167,7 @@ def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka
 
 def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fetch(kafka: Kafka) -> None:
     last, publisher = publish(kafka, HISTORY, 8), Publisher(kafka)
-    records = [(message.offset() or 0, message.value() or b"") for message in read_back(kafka, JOURNAL, PARTITION, 0)]
+    records = [JournalRecord.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
     desk = DeskPartition(kafka, PARTITION, [HISTORY.book], publisher)
     desk.process(records[:10])
     desk.process(records[10:])
@@ -262,7 +263,7 @@ def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, m
     books = [msgspec.structs.replace(HISTORY.book, name=name) for name in names]
     desk = DeskPartition(kafka, PARTITION, books, Publisher(kafka))
     for offset in range(2):
-        desk.process([(offset, b"")])
+        desk.process([JournalRecord(PARTITION, offset, b"", frame_headers(Position(), 0))])
     desk._snapshots.finish()
     assert [(each.key() or b"").decode() for each in read_back(kafka, SNAPSHOTS, PARTITION, 0)] == sorted(names)
 
@@ -293,5 +294,5 @@ def test_a_desk_that_regains_a_partition_takes_over_its_new_books(kafka: Kafka) 
         headers = frame_headers(Position({"new": seq} if seq else {}, {}), int(bool(line)))
         producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
         producer.flush()
-        desks[seq].process([(seq, line)])
+        desks[seq].process([JournalRecord(PARTITION, seq, line, headers)])
     assert first.hosts["new"].seq == len(entries)

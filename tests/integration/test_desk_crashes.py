@@ -14,11 +14,11 @@ from confluent_kafka import Producer
 from faust.transport.consumer import Consumer
 
 from quorum.schemas.errors import KafkaError
+from quorum.streams.crashes import CRASHED
 from quorum.streams.desk import app as application
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.live import DeskPart
-from quorum.streams.shutdown import FORCED
 from tests.patience import PATIENCE_S, is_reached
 
 ROOT = Path(__file__).parents[2]
@@ -27,7 +27,7 @@ import json, sys, threading, time
 import faust
 from quorum.streams import live
 from quorum.streams.desk import app as application
-from quorum.streams.kafka import faust as fausthost
+from quorum.streams.kafka.faust import running as fausthost
 from quorum.streams.kafka.settings import Kafka
 
 def process(desk, partition, records):
@@ -59,7 +59,7 @@ def test_a_crashed_desk_ends_even_if_faust_waits_for_a_commit(kafka: Kafka, monk
         await asyncio.Event().wait()
 
     monkeypatch.setattr(application.DeskAgent, "process", process)
-    monkeypatch.setattr("quorum.streams.kafka.faust.COMMIT_S", 0.2)
+    monkeypatch.setattr("quorum.streams.kafka.faust.running.COMMIT_S", 0.2)
     monkeypatch.setattr(Consumer, "commit_and_end_transactions", commit_and_end_transactions)
     publish(kafka)
     raised: list[KafkaError] = []
@@ -90,5 +90,5 @@ def test_a_desk_that_hangs_at_shutdown_ends_the_process(kafka: Kafka) -> None:
         timeout=PATIENCE_S,
         check=False,
     )
-    assert ended.returncode == FORCED, ended.stderr[-2000:]
+    assert ended.returncode == CRASHED, ended.stderr[-2000:]
     assert "a Faust application hangs" in ended.stderr

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import KafkaException
@@ -21,7 +22,9 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.publisher import Publisher
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 from tests.integration.session import write_live_book
@@ -44,8 +47,9 @@ def test_a_worker_replaced_by_its_namesake_fails_instead_of_hanging(kafka: Kafka
     raised: list[BaseException] = []
 
     def join() -> None:
-        def make(_partition: int) -> None:
+        def make(_partition: int) -> Mock:
             joined.set()
+            return Mock()
 
         try:
             Membership(kafka, "sequencer", "journal", make, worker="one", health=Health("one")).run(stopping)
@@ -73,15 +77,20 @@ def test_a_desk_logs_a_failed_snapshot_and_continues(
     before = _unsaved(book)
     with caplog.at_level(logging.ERROR):
         for seq in range(1, round(PATIENCE_S / 0.1)):
-            desk.process([(seq - 1, encode(_clock(book, seq)))])
+            desk.process([_record(book, seq)])
             if _unsaved(book) > before:
                 break
             time.sleep(0.1)
     assert _unsaved(book) > before
     assert "state not saved" in caplog.text
     processed = desk.hosts[book.name].seq
-    desk.process([(processed, encode(_clock(book, processed + 1)))])
+    desk.process([_record(book, processed + 1)])
     assert desk.hosts[book.name].seq == processed + 1
+
+
+def _record(book: Book, seq: int) -> JournalRecord:
+    headers = frame_headers(Position({book.name: seq}), 1)
+    return JournalRecord(partition_of(book.name), seq - 1, encode(_clock(book, seq)), headers)
 
 
 def _unsaved(book: Book) -> float:

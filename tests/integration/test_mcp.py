@@ -17,7 +17,8 @@ from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderReq
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from tests.agents.builders import make_book
 from tests.api.assistant import connected, in_process
@@ -55,7 +56,7 @@ def publish(kafka: Kafka, kind: type[Event], key: str, **fields: Any) -> None:
 
 def at_venue(kafka: Kafka) -> list[OrderRequested]:
     records = read_back(kafka, "orders", partition_of(BOOK.name), 0)
-    return [order for record in records if (order := read_own(record.value(), OrderRequested))]
+    return [order for record in records if (order := read_own(record, OrderRequested))]
 
 
 def confirmation(server: Server) -> dict[str, Any]:

@@ -11,7 +11,8 @@ from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import BarClosed
-from quorum.streams.kafka.reading import read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.lake.export import export
 from tests.integration.session import Session
@@ -34,7 +35,7 @@ def test_a_restarted_gateway_rebuilds_the_features_and_the_session_passes_an_aud
         )
 
     def wanted() -> list[str]:
-        found = (read_own(x.value(), PositionWanted) for x in read_back(kafka, "signals", partition_of("dip"), 0))
+        found = (read_own(x, PositionWanted) for x in read_back(kafka, "signals", partition_of("dip"), 0))
         return [each.reason for each in found if each]
 
     try:

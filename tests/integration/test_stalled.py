@@ -11,7 +11,8 @@ from tests.integration.session import Session, sample_events, write_live_book
 
 STALLING = """
 from pathlib import Path
-from quorum.streams.kafka import faust, lag
+from quorum.streams.kafka import lag
+from quorum.streams.kafka.faust import running as faust
 
 consumers, usual_s = [], lag.STALLED_S
 

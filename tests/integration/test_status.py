@@ -28,6 +28,7 @@ from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.lag import JournalLag, bounds_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.monitoring.metrics import REGISTRY
@@ -80,7 +81,7 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
         desk = DeskPartition(kafka, partition, [book], Publisher(kafka))
         while not stopping.wait(0.05):
             for message in read_back(kafka, JOURNAL, partition, desk.offset or 0):
-                desk.process([(message.offset() or 0, message.value() or b"")])
+                desk.process([JournalRecord.of(message)])
 
     thread = threading.Thread(target=decide)
     thread.start()
@@ -95,7 +96,7 @@ def decide(kafka: Kafka) -> DeskPartition:
     """Process the book's whole journal, as its desk does."""
     desk = DeskPartition(kafka, PARTITION, [BOOK], Publisher(kafka))
     for message in read_back(kafka, JOURNAL, PARTITION, 0):
-        desk.process([(message.offset() or 0, message.value() or b"")])
+        desk.process([JournalRecord.of(message)])
     return desk
 
 

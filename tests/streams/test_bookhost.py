@@ -20,7 +20,7 @@ from quorum.schemas.events.operations import ProcessingFailed
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import Position, frame_headers, pack, position_of, unpack
+from quorum.streams.kafka.wire import pack, unpack
 from tests.agents.builders import make_input
 from tests.schemas.samples import full
 from tests.streams.papers import replayed
@@ -112,8 +112,6 @@ def test_a_journal_record_round_trips() -> None:
     lines = [encode(entry) for entry in JOURNAL[:20]]
     assert unpack(pack(lines)) == lines
     assert unpack(pack([])) == []
-    position = Position({"a": 7}, {"ticks": {"0": 12}})
-    assert position_of(frame_headers(position, 20)) == position
 
 
 def test_settings_of_another_version_stop_the_book_without_a_usable_snapshot() -> None:
@@ -130,5 +128,5 @@ def test_a_retired_book_cannot_be_restarted() -> None:
     registry = Registry(Kafka())
     changed = msgspec.structs.replace(full(BookChanged), settings=settings_of(HISTORY.book), book=HISTORY.book.name)
     for event in (changed, msgspec.structs.replace(full(BookRetired), book=HISTORY.book.name), changed):
-        registry._apply(encode(event))
+        registry._apply(event)
     assert registry.books == ()

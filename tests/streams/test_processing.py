@@ -12,7 +12,7 @@ from aiokafka.coordinator.protocol import ConsumerProtocolMemberMetadata
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka.fetching import Fetched, OneWorker
+from quorum.streams.kafka.faust.fetching import Fetched, OneWorker
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.processing.windows import Mark, bar_windows
 from quorum.streams.processing.workers import PartitionState, ProcessingPart, Processor

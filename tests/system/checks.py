@@ -34,7 +34,7 @@ from quorum.schemas.events.verdicts import ModelCallStarted
 from quorum.schemas.topics import TOPIC_OF, TOPICS, identity
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka import wire
-from quorum.streams.kafka.reading import entries_of, read_own
+from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.lake.restore import record_of
 from quorum.streams.paper.account import PaperBook
 from tests.executor.invariants import check_lives, check_placements
@@ -68,8 +68,7 @@ class Topics:
         for partition, start in self._read.items():
             self._read[partition] = end = partition.end()
             for message in partition.read(start, end) if end > start else ():
-                value = message.value()
-                events = entries_of(value) if partition.topic == wire.JOURNAL else [read_own(value, Event)]
+                events = entries_of(message) if partition.topic == wire.JOURNAL else [read_own(message, Event)]
                 self.records[partition.topic] += [(message, event) for event in events]
 
     def of(self, book: Book, topic: str) -> list[tuple[Message, Any]]:
@@ -133,7 +132,7 @@ class BookChecks:
             raise ViolationError("duplicated", f"the journal of {name} has {identity(twice)} twice")
         letters = {letter.position: letter.reason for _, letter in self._topics.records[wire.DEAD_LETTERS]}
         keys = {name, *self.book.text.keys, *(instrument.id for instrument in self.book.instruments)}
-        read = wire.position_of(self._topics.of(self.book, wire.JOURNAL)[-1][0].headers()) or wire.Position()
+        read = position_of(self._topics.of(self.book, wire.JOURNAL)[-1][0]) or wire.Position()
         for topic in INPUTS:
             for message, event in self._topics.records[topic]:
                 place = f"{topic}/{message.partition()}/{message.offset()}"

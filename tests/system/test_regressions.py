@@ -15,7 +15,8 @@ from quorum.streams.desk.app import DeskAgent
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.reading import entries_of, read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.ops.changes import change_request
@@ -73,12 +74,12 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current() -> 
         for has_entry in (True, False, True):  # a record without entries carries only the input positions
             journal.write([journal.entry(journal.clock(BOOK.name, kernel.now), BOOK.name)] if has_entry else [])
         kernel.sleep(1)
-        records = [(each.offset() or 0, each.value() or b"") for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
+        records = [JournalRecord.of(each) for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
         for share in ([records[0], records[2]], [records[3]]):  # another desk had the partition for records[1]
             desk = DeskAgent(KAFKA)
             desk.process(PARTITION, share)
             desk.save()
-        assert not any(read_own(each.value(), ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
+        assert not any(read_own(each, ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
         assert desk.partitions[PARTITION].hosts[BOOK.name].seq == 3
 
     with simulated(broker, {}):
@@ -96,7 +97,7 @@ def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_cloc
         kernel.at(kernel.after(3), lambda _: stopping.set())
         kernel.sleep(0.5)
         Sequencer(KAFKA, PARTITION, Registry(KAFKA, [BOOK]), start="earliest").run(cast("threading.Event", stopping))
-        ids = [entry.id for each in read_back(KAFKA, JOURNAL, PARTITION, 0) for entry in entries_of(each.value())]
+        ids = [entry.id for each in read_back(KAFKA, JOURNAL, PARTITION, 0) for entry in entries_of(each)]
         assert ids[0] == tick.id
         assert len(set(ids)) == len(ids) > 3
 

@@ -16,6 +16,7 @@ from quorum.streams.desk.app import DeskAgent
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.lake.archiver import Archiver
@@ -137,7 +138,7 @@ class DeskLoop:
         self._agent.save()
 
     def _process(self, messages: list[Message]) -> None:
-        fetched: dict[int, list[tuple[int, bytes]]] = {}
+        fetched: dict[int, list[JournalRecord]] = {}
         for message in messages:
             if (error := message.error()) is not None:
                 raise KafkaException(error)
@@ -145,10 +146,10 @@ class DeskLoop:
             desk = self._agent.partitions.get(partition)
             if desk is not None and offset < (desk.offset or 0):
                 self._kernel.counts["journal record redelivered"] += 1
-            fetched.setdefault(partition, []).append((offset, message.value() or b""))
+            fetched.setdefault(partition, []).append(JournalRecord.of(message))
         for partition, records in fetched.items():
             self._agent.process(partition, records)
-            self._processed[partition] = records[-1][0] + 1
+            self._processed[partition] = records[-1].offset + 1
 
     def _on_assign(self, _: Any, places: list[TopicPartition]) -> None:
         self._rewind([*self._assigned, *(place.partition for place in places)])

@@ -33,7 +33,8 @@ from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_back, read_own
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.export import export
 from tests.agents.builders import BTC, ETH, TRADING_RULES, bar, news
@@ -138,7 +139,7 @@ class Upgrade(VenueSession):
         """Return the records of a type on Kafka, repeated ones included."""
         bounds = bounds_of(self.kafka, [place for place in PLACES if place[0] == TOPIC_OF[kind]], PATIENCE_S)
         messages = (each for place, (_, end) in bounds.items() if end for each in read_back(self.kafka, *place, 0))
-        found = (read_own(message.value(), Event) for message in messages)
+        found = (read_own(message, Event) for message in messages)
         return [event for event in found if isinstance(event, kind) and book in ("", event.book)]
 
     def sides(self) -> dict[tuple[str, str], int]:

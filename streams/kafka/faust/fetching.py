@@ -17,7 +17,7 @@ from faust.transport.drivers.aiokafka import Transport
 from faust.types import TP
 from faust.types.tuples import ConsumerMessage
 
-from quorum.streams.kafka.faust import CommittedConsumer, CommittedThread
+from quorum.streams.kafka.faust.running import CommittedConsumer, CommittedThread
 
 StartOffsets = Callable[[set[TP], int], Awaitable[Mapping[TP, int]]]
 """Returns the offsets to start from, given the assigned partitions and the generation of the consumer group."""

@@ -20,6 +20,7 @@ from mode import CrashingSupervisor
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
+from quorum.streams.kafka.faust import batches
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.shutdown import end_process
 
@@ -90,6 +91,7 @@ def make_app(
     With a fixed `worker` name, the worker gets its partitions back immediately after a crash. An agent that raises ends
     the application; Faust's default would acknowledge the record and continue.
     """
+    batches.install()
     app = faust.App(
         kafka.name(group),
         broker=f"aiokafka://{kafka.bootstrap}",

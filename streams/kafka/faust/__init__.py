@@ -1,0 +1,1 @@
+"""What Quorum changes in Faust and its client, aiokafka."""

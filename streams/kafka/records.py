@@ -1,0 +1,143 @@
+"""Turns the bytes of a record into headers, an event or journal entries. No bytes make these functions raise.
+
+Whoever may write to a topic chooses every byte of a record, so all readers go through this module. What it skips is
+logged, once per ten seconds with a count; the lake keeps every record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from logging import getLogger
+from typing import Any, NamedTuple, TypeVar, cast
+
+import msgspec
+from confluent_kafka import Message
+
+from quorum.schemas.base import Event
+from quorum.schemas.checks import check_bounds
+from quorum.schemas.codec import UNREADABLE, decode_own
+from quorum.schemas.errors import RefusedError
+from quorum.schemas.events.operations import StateSaved
+from quorum.streams.kafka.settings import partition_of
+from quorum.streams.kafka.wire import Headers, Position, unpack
+from quorum.streams.monitoring.logs import Repeats
+
+E = TypeVar("E", bound=Event)
+LOST_HEADERS: Headers = [("unreadable-headers", None)]
+"""Takes the place of a record's headers if one of their names is not UTF-8, because no client returns them then."""
+log = getLogger("quorum.records")
+log.addFilter(Repeats(exempt=""))
+
+
+def report_skipped(message: Message, what: str) -> None:
+    """Log that a record, or a part of it, is skipped."""
+    place = f"{message.topic()}/{message.partition()}/{message.offset()}"
+    log.warning("skipped %s at %s; check who can write to that topic", what, place)
+
+
+def headers_in(messages: Sequence[Message]) -> list[Headers | None]:
+    """Return the headers of each record. No Python code runs for a record whose headers are readable."""
+    found: list[Any] = []
+    # For an invalid name, the client returns a half-built list with an exception set, and keeps that list for the next
+    # call. Using it would crash the interpreter. A call from `map` always raises; one from optimized bytecode may not.
+    remaining = map(Message.headers, messages)
+    while len(found) < len(messages):
+        try:
+            found.extend(remaining)
+        except (SystemError, UnicodeDecodeError):
+            message = messages[len(found)]
+            message.set_headers(LOST_HEADERS)
+            report_skipped(message, "headers whose names are not UTF-8")
+            found.append(LOST_HEADERS)
+    return found
+
+
+def header_of(message: Message, name: str) -> bytes | None:
+    """Return the last value of a header; None if there is none."""
+    return cast("bytes | None", dict(headers_in([message])[0] or ()).get(name))
+
+
+def read_own(message: Message, kind: type[E]) -> E | None:
+    """Return an event that a worker has written, of any size; None if the record is anything but one of this type."""
+    value = message.value()
+    if value is None:
+        return None  # deletes a key of a compacted topic
+    try:
+        event = decode_own(value)
+        if not isinstance(event, StateSaved):  # a state may exceed the bound of its field
+            check_bounds(event)
+    except (*UNREADABLE, RefusedError):
+        report_skipped(message, "a record that is not an event")
+        return None
+    return event if isinstance(event, kind) else None
+
+
+class EntryHead(msgspec.Struct, gc=False):
+    """The fields that a journal entry has in every version."""
+
+    type: str
+    id: str
+    book: str
+    seq: int
+    observed_at: int
+
+
+_read_position = msgspec.json.Decoder(Position).decode
+_read_head = msgspec.json.Decoder(EntryHead).decode
+
+
+class JournalRecord(NamedTuple):
+    """A record of the journal, from either client.
+
+    It counts only if headers and value agree as they do in a sequencer's: one line for each counted entry, books of
+    this partition only, and no entry beyond the position.
+    """
+
+    partition: int
+    offset: int
+    value: bytes
+    headers: Sequence[tuple[str, Any]]
+
+    @classmethod
+    def of(cls, message: Message) -> JournalRecord:
+        """Return the journal record in a message."""
+        headers = headers_in([message])[0] or ()
+        return cls(message.partition() or 0, message.offset() or 0, message.value() or b"", headers)
+
+    def entries(self) -> list[Event] | None:
+        """Return the entries; None if no sequencer wrote the record, or this version cannot read one of them."""
+        frame = self._read(decode_own)
+        return None if frame is None else frame[1]
+
+    def heads(self) -> tuple[Position, list[EntryHead]] | None:
+        """Return the position and the entries' heads, whichever version wrote them; None if no sequencer did."""
+        return self._read(_read_head)
+
+    def _read(self, read_line: Any) -> tuple[Position, list[Any]] | None:  # noqa: ANN401 - either decoder
+        headers, lines = dict(self.headers), unpack(self.value)
+        if headers.get("count") != b"%d" % len(lines):
+            return None
+        try:
+            position = _read_position(headers.get("position") or b"")
+            entries = [*map(read_line, lines)]
+        except UNREADABLE:
+            return None
+        seqs = position.seqs
+        is_placed = all(book and partition_of(book) == self.partition for book in seqs)
+        return (position, entries) if is_placed and all(0 < e.seq <= seqs.get(e.book, 0) for e in entries) else None
+
+
+def entries_of(message: Message) -> list[Event]:
+    """Return the entries of a journal record; none if it is not a sequencer's."""
+    entries = JournalRecord.of(message).entries()
+    if entries is None:
+        report_skipped(message, "a record that is not a journal entry")
+    return entries or []
+
+
+def position_of(message: Message) -> Position | None:
+    """Return the position that a journal record contains; None if it is not a sequencer's."""
+    frame = JournalRecord.of(message).heads()
+    if frame is None:
+        report_skipped(message, "a record that is not a journal entry")
+    return None if frame is None else frame[0]

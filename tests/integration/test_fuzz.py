@@ -1,0 +1,59 @@
+"""No bytes on any topic stop a reader. `python -m benchmarks.fuzz` runs more roles, with more records."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+from msgspec.structs import replace
+
+from benchmarks.fuzz import Fuzzing, neighbor_of
+from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
+from quorum.schemas.codec import encode
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.topics import TOPICS
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import LOST_HEADERS, headers_in
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers
+from quorum.streams.paper.executor import PaperExecutor
+from tests.integration import test_executor
+from tests.integration.test_forged import alerts
+from tests.schemas.samples import full
+from tests.streams.papers import replayed
+
+
+def test_hostile_records_on_every_topic_stop_no_role_and_no_command(kafka: Kafka, tmp_path: Path) -> None:
+    with closing(Fuzzing(kafka, tmp_path, seed=1, only_live=True)) as fuzzing:
+        result = fuzzing.run(1_500)
+    assert result.faults == []
+    assert result.stored.keys() == {topic.name for topic in TOPICS}
+
+
+def test_every_batch_that_the_broker_stores_can_be_read(kafka: Kafka) -> None:
+    sent = [Raw(b"x" * 50, None, [(b"name", b"1")]), Raw(b"y" * 50, None, [(b"\xff", b"1")])]
+    with closing(RawProducer(kafka.bootstrap)) as producer:
+        stored = [packing for packing in PACKINGS if producer.send(kafka.name("ticks"), 0, sent, packing)]
+        assert not producer.send(kafka.name("ticks"), 0, [Raw(bytes(5_000_000))], "zstd"), "it expands beyond the limit"
+    assert {"padded lz4", "snappy in two parts", "gzip in two parts"} <= set(stored)
+    messages = list(read_back(kafka, "ticks", 0, 0))
+    assert [each.value() for each in messages] == [each.value for each in sent] * len(stored)
+    for _ in ("fresh", "kept by the client"):
+        assert headers_in(messages[:2]) == [[("name", b"1")], LOST_HEADERS]
+
+
+def test_a_book_with_a_gap_in_its_journal_does_not_stop_the_fills_of_its_neighbor(kafka: Kafka) -> None:
+    history = replayed(1)
+    partition, broken = partition_of(history.book.name), neighbor_of(history.book.name)
+    with closing(RawProducer(kafka.bootstrap)) as producer:
+        for seq in (1, 3):
+            headers = [(name.encode(), value) for name, value in frame_headers(Position({broken: seq}), 1)]
+            entry = encode(replace(full(ClockTicked), book=broken, seq=seq))
+            assert producer.send(kafka.name(JOURNAL), partition, [Raw(entry, None, headers)])  # type: ignore[arg-type]
+    test_executor.publish(kafka, history, Random(7))
+    with test_executor.running(PaperExecutor(kafka, partition, [history.book])) as ended:
+        found = test_executor.wait_for_fills(kafka, partition, len(history.answers))
+    assert not ended
+    assert test_executor.canonical(found) == test_executor.canonical(history.answers)
+    assert [(alert.book, alert.severity) for alert in alerts(kafka)] == [(broken, "critical")]

@@ -48,6 +48,7 @@ from tests.streams.papers import History, replayed
 ROOT = Path(__file__).parents[2]
 HISTORY = replayed(3, 150)
 PARTITION = partition_of(HISTORY.book.name)
+NEIGHBOR = next(name for name in map("b{}".format, range(99)) if partition_of(name) == PARTITION)
 CHILD = """
 import json, os, signal, sys
 from quorum.schemas.events.operations import JournalProcessed
@@ -269,11 +270,11 @@ def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, m
 
 
 def test_a_new_desk_does_not_restart_a_retired_book(kafka: Kafka) -> None:
-    settings = settings_of(msgspec.structs.replace(HISTORY.book, name="gone"))
-    begin = make_input(BookChangeRequested, 0, "gone", operator="ann", settings=settings)
+    settings = settings_of(msgspec.structs.replace(HISTORY.book, name=NEIGHBOR))
+    begin = make_input(BookChangeRequested, 0, NEIGHBOR, operator="ann", settings=settings)
     producer = Producer(kafka.producer())
-    line = encode(msgspec.structs.replace(begin, book="gone", seq=1))
-    headers = frame_headers(Position({"gone": 1}, {}), 1)
+    line = encode(msgspec.structs.replace(begin, book=NEIGHBOR, seq=1))
+    headers = frame_headers(Position({NEIGHBOR: 1}, {}), 1)
     producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
     producer.flush()
     last = publish(kafka, HISTORY, 1)
@@ -283,16 +284,16 @@ def test_a_new_desk_does_not_restart_a_retired_book(kafka: Kafka) -> None:
 
 
 def test_a_desk_that_regains_a_partition_takes_over_its_new_books(kafka: Kafka) -> None:
-    settings = settings_of(msgspec.structs.replace(HISTORY.book, name="new"))
-    begin = make_input(BookChangeRequested, 0, "new", operator="ann", settings=settings)
+    settings = settings_of(msgspec.structs.replace(HISTORY.book, name=NEIGHBOR))
+    begin = make_input(BookChangeRequested, 0, NEIGHBOR, operator="ann", settings=settings)
     events = [begin, *map(clock, range(1, 5))]
-    entries = [msgspec.structs.replace(event, book="new", seq=seq) for seq, event in enumerate(events, start=1)]
+    entries = [msgspec.structs.replace(event, book=NEIGHBOR, seq=seq) for seq, event in enumerate(events, start=1)]
     producer = Producer(kafka.producer())
     first, second = (DeskPartition(kafka, PARTITION, (), Publisher(kafka)) for _ in range(2))
     desks = [first, second, second, second, first, first]
     for seq, line in enumerate([b"", *map(encode, entries)]):  # the first record contains only a refusal's position
-        headers = frame_headers(Position({"new": seq} if seq else {}, {}), int(bool(line)))
+        headers = frame_headers(Position({NEIGHBOR: seq} if seq else {}, {}), int(bool(line)))
         producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
         producer.flush()
         desks[seq].process([JournalRecord(PARTITION, seq, line, headers)])
-    assert first.hosts["new"].seq == len(entries)
+    assert first.hosts[NEIGHBOR].seq == len(entries)

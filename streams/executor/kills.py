@@ -13,7 +13,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.admin import deployment
-from quorum.streams.kafka.reading import read_own
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 
 MAX_POLL_RECORDS = 500
@@ -30,7 +30,7 @@ class Kills:
     def poll(self, book: Book, now: int) -> Iterator[Kill]:
         """Yield the kills of the last hour that the book's desk would obey. Never waits."""
         for message in self._consumer.consume(MAX_POLL_RECORDS, 0):
-            command = None if message.error() else read_own(message.value(), KillSwitchPulled)
+            command = None if message.error() else read_own(message, KillSwitchPulled)
             if command is None or command.key != book.name or now - command.occurred_at > MAX_AGE_NS:
                 continue
             is_for_here = not command.signature or command.deployment == self._deployment

@@ -29,7 +29,8 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.admin import Cluster
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.postgres.database import connect
 from quorum.streams.postgres.projector import Projector
 from quorum.streams.postgres.tables import Tables
@@ -111,7 +112,12 @@ def publish(kafka: Kafka, share: float = 1, *, log: dict[str, list[bytes]] = LOG
     for topic, whole in log.items():
         lines, size = whole[: int(len(whole) * share)], 7 if topic == "journal" else 1
         for at in range(0, len(lines), size):
-            producer.produce(kafka.name(topic), b"\n".join(lines[at : at + size]), partition=0)
+            frame, partition, headers = lines[at : at + size], 0, None
+            if topic == "journal":
+                last = json.loads(frame[-1])
+                partition = partition_of(last["book"])
+                headers = frame_headers(Position({last["book"]: last["seq"]}), len(frame))
+            producer.produce(kafka.name(topic), pack(frame), partition=partition, headers=headers)
     producer.flush(PATIENCE_S)
     (producer.commit_transaction if commit else producer.abort_transaction)(PATIENCE_S)
     Producer(kafka.producer(transactional_id=kafka.name("test"))).init_transactions(PATIENCE_S)  # awaits the markers

@@ -24,6 +24,7 @@ from typing import Any
 
 import msgspec
 import yaml
+from msgspec.structs import replace
 
 from benchmarks.fuzz_records import Forger
 from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
@@ -37,6 +38,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -49,6 +51,7 @@ from tests.integration.postgres import running_postgres
 from tests.integration.session import ROOT
 from tests.integration.venues import VenueSession
 from tests.patience import PATIENCE_S
+from tests.schemas.samples import sparse
 from tests.streams.accounts import REAL_BOOK
 
 WAVE = 25_000
@@ -120,6 +123,8 @@ class Fuzzing(VenueSession):
         waves = max(2, records // WAVE)
         self._start_roles()
         self.wait_for_clocks(*self._untouched)
+        twins = (sparse(TweetPosted), sparse(NewsPublished))  # an id is unique only within its topic
+        self.send_events(replace(text, id=id) for id in ("first", "repeated") for text in twins)
         for wave in range(1, waves + 1):
             self._flood(records * wave // waves, max(20, int(records * BATCH_SHARE)))
             self._command("status", "--json" if wave % 2 else "--once")

@@ -1,7 +1,8 @@
 """Exports a book's log from its topics into a run folder, where an audit can verify it.
 
 The journal is on its topic once, in order. Derived events may be repeated, because a desk that was killed sends its
-last ones again with the same ids: the first of each id counts.
+last ones again with the same ids: the first of each entry and id counts. The id alone is not enough, because a tweet
+and a news item may have the same id, and then so do the events derived from them.
 """
 
 from __future__ import annotations
@@ -55,12 +56,12 @@ def export(kafka: Kafka, name: str, out: Path, *, book: Book | None = None, mark
         if market_data or type(entry) not in MARKET_EVENTS:
             log.journal(entry)
     for topic in DERIVED_TOPICS:
-        seen: set[str] = set()
+        seen: set[tuple[int, str]] = set()
         for event in _derived(kafka, name, topic, last):
-            if event.id in seen:
+            if (event.seq, event.id) in seen:
                 doubles += 1
                 continue
-            seen.add(event.id)
+            seen.add((event.seq, event.id))
             log.derived(event)
             derived += 1
             if isinstance(event, BookChanged):

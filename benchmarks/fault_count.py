@@ -12,7 +12,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, DEAD_LETTERS, FILLS, JOURNAL, unpack
+from quorum.streams.kafka.wire import BY_BOOK, DEAD_LETTERS, FILL_TOPICS, JOURNAL, unpack
 
 ANSWERED_AGAIN = frozenset({"verdicts", DEAD_LETTERS})
 """A model asked again may answer differently; the journal keeps the first answer. Dead letters carry their own time."""
@@ -32,7 +32,7 @@ def records_of(kafka: Kafka, book: Book) -> Iterator[tuple[str, Event, bytes]]:
     for topic in TOPICS:
         if topic.name == JOURNAL or topic.name in ANSWERED_AGAIN:
             continue
-        only = topic.name in BY_BOOK or topic.name == FILLS
+        only = topic.name in BY_BOOK or topic.name in FILL_TOPICS
         for partition in [partition_of(book.name)] if only else range(topic.partitions):
             for record in read_back(kafka, topic.name, partition, 0):
                 value = record.value() or b""

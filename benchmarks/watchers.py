@@ -133,7 +133,7 @@ def run(kafka: Kafka, crowd: Crowd, seconds: float) -> dict[str, Phase]:
     roles = ("desk", "sequencer", "executor", "gateway")
     workers = ([*QUORUM, "worker", role, "--from", "earliest"] for role in roles)
     with running(kafka, *workers, ["-m", "benchmarks.watchers_load"]) as (desk, *_):
-        for topic in (each for each in TOPICS if each.name in ("fills", "verdicts")):  # until every worker is up
+        for topic in (each for each in TOPICS if each.name in ("paper-fills", "verdicts")):  # until every worker is up
             places = [TopicPartition(kafka.name(topic.name), n, 0) for n in range(topic.partitions)]
             follow(kafka, places, 1, lambda count, _: count)
         time.sleep(WARM_UP_S)

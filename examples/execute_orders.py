@@ -1,7 +1,7 @@
 """An executor in one file, which fills orders at the last price on `ticks`: python examples/execute_orders.py BOOK.
 
 It needs only confluent-kafka and follows the contract in docs/executing.md. At startup it rebuilds its state from
-`fills` and `orders`, so it may be killed at any time. `match` takes the place of a venue.
+its answers and `orders`, so it may be killed at any time. `match` takes the place of a venue.
 """
 
 import json
@@ -16,6 +16,7 @@ from confluent_kafka import OFFSET_END, Consumer, KafkaError, Message, Producer,
 
 BOOTSTRAP = os.environ.get("QUORUM_KAFKA_BOOTSTRAP", "127.0.0.1:9092")
 NAMESPACE = os.environ.get("QUORUM_KAFKA_NAMESPACE", "")
+FILLS = "paper-fills"  # these fills are invented; those of a real account go to "fills"
 LATENCY_NS = 100_000_000
 """Delay before an order can fill. By then its stop has been read."""
 LOT = Decimal("0.0001")
@@ -53,7 +54,7 @@ class Executor:
         """Restore the state from earlier fills and orders, then process new events until interrupted."""
         self.read_history("books", self.process)
         books = self.resume_at
-        self.read_history("fills", self.apply)
+        self.read_history(FILLS, self.apply)
         self.read_history("orders", self.process)
         self.consumer.assign([*books, *self.resume_at, *self.partitions_of("ticks", OFFSET_END)])
         while True:
@@ -179,7 +180,7 @@ class Executor:
     # Output
 
     def publish(self, kind: str, order: Event, what: str, **fields: str) -> None:
-        """Publish an answer to `fills`. Its id is made of the order and `what`, so a repeated answer counts once."""
+        """Publish an answer. Its id is made of the order and `what`, so a repeated answer counts once."""
         now = time.time_ns()
         event = {
             "type": kind,
@@ -192,7 +193,7 @@ class Executor:
             **fields,
         }
         self.producer.begin_transaction()
-        self.producer.produce(f"{NAMESPACE}fills", key=self.book, value=json.dumps(event))
+        self.producer.produce(NAMESPACE + FILLS, key=self.book, value=json.dumps(event))
         self.producer.commit_transaction()
         self.apply(event)
 

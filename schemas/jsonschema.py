@@ -32,7 +32,7 @@ from quorum.schemas.fields import (
     Length,
     Range,
 )
-from quorum.schemas.topics import EVENT_TYPES, TOPICS, Topic
+from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Topic
 
 Docs = Mapping[str, str]
 Schema = dict[str, Any]
@@ -284,6 +284,9 @@ def reference_page(docs: Docs) -> str:
     """Return the reference page in Markdown: topics, envelope, and every event and part with its fields."""
     lines = [_INTRODUCTION, *_topic_table(), "", "## Envelope", "", docs["Event"], "", *_field_table(Event, docs)]
     for topic in TOPICS:
+        if (first := TOPIC_OF[topic.events[0]]) != topic.name:
+            lines += ["", f"## Topic `{topic.name}`", "", f"The events of `{first}`, for books without `accounts`."]
+            continue
         modules = dict.fromkeys(event.__module__.rpartition(".")[2] for event in topic.events)
         lines += ["", f"## Topic `{topic.name}`", "", *(docs[module] for module in modules)]
         for event in topic.events:

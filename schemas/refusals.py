@@ -12,7 +12,7 @@ REASONS: tuple[tuple[str, re.Pattern[str]], ...] = (
     ("conflict", re.compile(r": is that of another event taken before$")),
     ("stale", re.compile(r": is stale: written [\d,]+ s after it was observed$")),
     (UNKNOWN_KEY, re.compile(r": (there is no book .*|.* has been retired)$")),
-    ("wrong_topic", re.compile(r": belongs on topic [a-z-]+$")),
+    ("wrong_topic", re.compile(r"(: belongs on topic|, so it reads only) [a-z-]+$")),
     ("unreadable", re.compile(r"^record\b")),
 )
 """Classes of refusals, with a pattern for their messages. Any other refusal is `invalid`: a field has an invalid

@@ -66,6 +66,30 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
     `model-calls` and `notices` are derived from the journal."""
 
 
+_FILLS = Topic(
+    name="fills",
+    events=(
+        execution.OrderAccepted,
+        execution.OrderRejected,
+        execution.OrderFilled,
+        execution.OrderCanceled,
+        execution.OrderExpired,
+        execution.FundingPaid,
+        execution.PositionAdjusted,
+        placements.PlacementStarted,
+        placements.PlacementChanged,
+        placements.OtherHoldingChanged,
+        placements.AccountReconciled,
+        placements.DifferenceFound,
+    ),
+    written_by=("venue",),
+    read_by=("sequencer", "venue"),
+    key="book",
+    partitions=8,
+    retention_days=-1,
+    is_input=True,
+)
+"""Real money. The paper executor has a topic of its own for the same events, so its user cannot affect a real book."""
 TOPICS: tuple[Topic, ...] = (
     Topic(
         name="ticks",
@@ -141,29 +165,8 @@ TOPICS: tuple[Topic, ...] = (
         retention_days=-1,
         is_input=True,
     ),
-    Topic(
-        name="fills",
-        events=(
-            execution.OrderAccepted,
-            execution.OrderRejected,
-            execution.OrderFilled,
-            execution.OrderCanceled,
-            execution.OrderExpired,
-            execution.FundingPaid,
-            execution.PositionAdjusted,
-            placements.PlacementStarted,
-            placements.PlacementChanged,
-            placements.OtherHoldingChanged,
-            placements.AccountReconciled,
-            placements.DifferenceFound,
-        ),
-        written_by=("executor", "venue"),
-        read_by=("sequencer", "executor", "venue"),
-        key="book",
-        partitions=8,
-        retention_days=-1,
-        is_input=True,
-    ),
+    _FILLS,
+    msgspec.structs.replace(_FILLS, name="paper-fills", written_by=("executor",), read_by=("sequencer", "executor")),
     Topic(
         name="control",
         events=(
@@ -313,7 +316,7 @@ TOPICS: tuple[Topic, ...] = (
     Topic(
         name="alerts",
         events=(operations.AlertRaised, operations.ProcessingFailed),
-        written_by=("sequencer", "desk", "gateway", "executor"),
+        written_by=("sequencer", "desk", "gateway"),
         read_by=("alerts",),
         key="book",
         partitions=1,
@@ -381,8 +384,11 @@ TOPICS: tuple[Topic, ...] = (
 PARTITIONS = 8
 """Number of partitions of every topic that is keyed by book and derived from the journal. A book has the same
 partition in all of them."""
-EVENT_TYPES: tuple[type[Event], ...] = tuple(event for topic in TOPICS for event in topic.events)
-TOPIC_OF: dict[type[Event], str] = {event: topic.name for topic in TOPICS for event in topic.events}
+TOPICS_OF = {kind: tuple(each.name for each in TOPICS if kind in each.events) for t in TOPICS for kind in t.events}
+"""The topics that may contain each event type. Only an executor's events have two."""
+TOPIC_OF: dict[type[Event], str] = {kind: names[0] for kind, names in TOPICS_OF.items()}
+"""The first of them. A journal and a run's log do not tell paper from real money, so they use only this name."""
+EVENT_TYPES: tuple[type[Event], ...] = tuple(TOPICS_OF)
 
 
 def identity(event: Event) -> str:

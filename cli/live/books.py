@@ -236,8 +236,11 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
         lines = [f"  new book; it will start{files}"] if before is None else list(_effects(kafka, before, book))
         sys.stdout.write("\n".join([f"{book.name}:", *(lines or ["  no changes"]), ""]))
-        for venue in book.accounts:
-            sys.stdout.write(f"  {money()} at {venue}, while `quorum worker executor BOOK.yaml --venue {venue}` runs\n")
+        for venue, account in book.accounts.items():
+            executor = (
+                "your executor" if account.kind == "own" else f"`quorum worker executor BOOK.yaml --venue {venue}`"
+            )
+            sys.stdout.write(f"  {money()} at {venue}, while {executor} runs\n")
         if lines:
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends

@@ -124,7 +124,7 @@ def _executor(kafka: Kafka, run: str, restart_command: str) -> Iterator[Callable
         with Supervised(shlex.split(run), environment) as process:
             yield process.kill
         return
-    where = f"topics {kafka.name('orders')} and {kafka.name('fills')} at {kafka.bootstrap}"
+    where = f"topics {kafka.name('orders')} and {kafka.name('fills')} (or paper-fills) at {kafka.bootstrap}"
     if restart_command:
         typer.echo(f"the executor must already be running, on {where}", err=True)
         yield lambda: _call(shlex.split(restart_command), environment)

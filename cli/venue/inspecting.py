@@ -76,7 +76,7 @@ def reconcile(
         raise BookError(reason)
     account = book.accounts[name]
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
-        events, _ = history(kafka, book.name)
+        events, _, _, orphans = history(kafka, book.name)
         differences, missed = compare(book.name, account, opened, events, time.time_ns)
         lines = restore(book.name, account, opened.instruments, opened.markets(), [*events, *missed]).lines
     for key, line in lines.items():
@@ -87,6 +87,8 @@ def reconcile(
         sys.stdout.write(
             f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}\n"
         )
+    for orphan in orphans:
+        sys.stdout.write(f"{orphan.about}, {orphan.key}: {orphan.text}\n  what to do: {orphan.advice}\n")
     for text in unbooked:
         sys.stdout.write(f"not booked: {text}\n  what to do: let the executor run; it books this\n")
     is_applied = account.other_holdings == running_book(registry, book.name).accounts[name].other_holdings
@@ -95,7 +97,7 @@ def reconcile(
             f"not applied: {which} and the running book differ in `other_holdings`\n"
             f"  what to do: run `quorum books apply {which}` and restart the executor; do not resume before that\n"
         )
-    if any(each.halts or each.kind == "market" for each in differences) or unbooked or not is_applied:
+    if any(each.halts or each.kind == "market" for each in differences) or orphans or unbooked or not is_applied:
         raise typer.Exit(1)
     sys.stdout.write(f"{book.name} and {name} agree; if a difference halted it: `quorum control resume {book.name}`\n")
 

@@ -32,7 +32,9 @@ def chosen(book: Book, venue: str) -> str:
     if not book.accounts:
         raise BookError(f"{book.name} has no `accounts`, so it trades on paper; see docs/venues.md")
     if not venue and len(book.accounts) == 1:
-        return min(book.accounts)
+        venue = min(book.accounts)
     if venue not in book.accounts:
         raise BookError(f"--venue must name one of the accounts of {book.name}: {', '.join(book.accounts)}")
+    if book.accounts[venue].kind == "own":
+        raise BookError(f"accounts.{venue} is of kind own, so only your executor can open it; see docs/executing.md")
     return venue

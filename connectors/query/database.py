@@ -19,7 +19,7 @@ from quorum.connectors.query.tables import TABLES, sql_name
 from quorum.connectors.query.views import FILES, MACROS, lake_views, run_views, view_name
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import ArchiveError, QueryError
-from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPICS, TOPICS_OF
 
 _SANDBOX_SETTINGS = (
     "SET python_enable_replacements = false",
@@ -102,7 +102,9 @@ def _run_interruptible(connection: duckdb.DuckDBPyConnection, call: Callable[...
 def lake_database(store: Store, query: str) -> Database:
     """Return a database with the views of a lake. Files are listed only for views that `query` mentions."""
     words = {word.lower() for word in _WORD.findall(query)}
-    kinds = {kind_of(event, TOPIC_OF[event]) for event in EVENT_TYPES if view_name(event) in words}
+    kinds = {
+        kind_of(event, topic) for event, topics in TOPICS_OF.items() if view_name(event) in words for topic in topics
+    }
     if "ticks" in words:
         kinds |= {"trades", "quotes"}
     database = _connect()

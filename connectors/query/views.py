@@ -19,7 +19,7 @@ from quorum.connectors.lake.columns import kind_of
 from quorum.connectors.query.tables import JOURNAL, TABLES, Table, sql_name
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
-from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS
+from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, TOPICS_OF
 
 DECIMAL = "DECIMAL(38,18)"
 ENVELOPE = ("id", "key", "occurred_at", "observed_at", "book", "seq", "cause")
@@ -53,7 +53,8 @@ def lake_views() -> Iterator[tuple[str, str]]:
     for event in EVENT_TYPES:
         kind = kind_of(event, TOPIC_OF[event])
         native = kind in SCHEMAS and kind not in EVENT_KINDS
-        yield view_name(event), _native(event, kind) if native else _typed(event, _with_json(kind), PLACE)
+        typed = (_typed(event, _with_json(kind_of(event, topic)), PLACE) for topic in TOPICS_OF[event])
+        yield view_name(event), _native(event, kind) if native else " UNION ALL ".join(typed)
 
 
 def run_views(logs: Mapping[str, str]) -> Iterator[tuple[str, str]]:
@@ -61,6 +62,8 @@ def run_views(logs: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     file.
     """
     for topic in TOPICS:
+        if TOPIC_OF[topic.events[0]] != topic.name:
+            continue  # a run has paper fills in `fills`
         names = ", ".join(f"'{event.__name__}'" for event in topic.events)
         condition = "true" if topic.name == JOURNAL else f"event ->> '$.type' IN ({names})"
         lines = f"({logs.get(topic.name) or logs.get(JOURNAL) or 'SELECT NULL::JSON AS event WHERE false'})"

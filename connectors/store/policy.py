@@ -15,7 +15,7 @@ from quorum.schemas.errors import StoreError
 
 POLICY_KEY = "lake.json"
 SEVEN_YEARS_DAYS = 2557
-RETAINED = ("proposals", "risk-decisions", "signals", "verdicts", "orders", "fills", "journal")
+RETAINED = ("proposals", "risk-decisions", "signals", "verdicts", "orders", "fills", "paper-fills", "journal")
 """Topics whose objects Object Lock retains by default."""
 TIER_AFTER_DAYS = 30
 

@@ -1,7 +1,7 @@
 // An executor in JavaScript: fills orders at the prices on `ticks`.
 //
-// It follows the contract in docs/executing.md. At startup it rebuilds its state from `fills` and `orders`, so it may
-// be killed at any time. Run it with: npm ci && node execute_orders.js btc
+// It follows the contract in docs/executing.md. At startup it rebuilds its state from its answers and `orders`, so it
+// may be killed at any time. Run it with: npm ci && node execute_orders.js btc
 
 const { Kafka, logLevel } = require("kafkajs");
 
@@ -15,6 +15,7 @@ const brokers = (process.env.QUORUM_KAFKA_BOOTSTRAP ?? "127.0.0.1:9092").split("
 const kafka = new Kafka({ clientId: "execute-orders", brokers, logLevel: logLevel.ERROR });
 const producer = kafka.producer();
 const topic = (name) => namespace + name;
+const FILLS = "paper-fills"; // these fills are invented; those of a real account go to "fills"
 
 // Quantities are decimal strings. Floats would round them, so they are held as BigInt in units of 1e-18.
 const PLACES = 18;
@@ -62,7 +63,7 @@ async function say(type, order, partition, what, fields = {}) {
   const now = `${BigInt(Date.now()) * 1_000_000n}`;
   const value = `${JSON.stringify(event).slice(0, -1)},"occurred_at":${now},"observed_at":${now}}`;
   // Use the partition of the book's orders, so that all answers stay in order.
-  await producer.send({ topic: topic("fills"), messages: [{ key: book, value, partition }] });
+  await producer.send({ topic: topic(FILLS), messages: [{ key: book, value, partition }] });
   remember(event);
 }
 
@@ -143,7 +144,7 @@ async function take(event, partition) {
   }
 }
 
-// Use a new consumer group at every start and commit no offsets: `fills` records what has been done.
+// Use a new consumer group at every start and commit no offsets: the answers record what has been done.
 const reader = () => kafka.consumer({ groupId: `${namespace}execute-orders-${process.pid}-${Date.now()}` });
 
 // Anyone who writes to a topic chooses its bytes, so report a bad record and go on. Errors of Kafka end the program.
@@ -185,7 +186,7 @@ async function readBack(name, handle) {
 async function main() {
   await producer.connect();
   await readBack("books", take);
-  await readBack("fills", remember);
+  await readBack(FILLS, remember);
   const consumer = reader();
   await consumer.connect();
   await consumer.subscribe({ topics: ["books", "orders", "ticks"].map(topic), fromBeginning: true });

@@ -50,7 +50,8 @@ class Account(Section, frozen=True, kw_only=True):
     Amounts are in the book's currency. The executor reads them from its own file; a topic can only lower them.
     """
 
-    kind: Literal["ccxt", "ib", "metatrader"] = "ccxt"
+    kind: Literal["ccxt", "ib", "metatrader", "own"] = "ccxt"
+    """`own`: an executor of your own trades there, and must enforce the limits itself."""
     exchange: Word = ""
     """For kind `ccxt`: its id of the exchange, such as `binance` or `binanceusdm`."""
     profile: Word = ""

@@ -1,7 +1,7 @@
 """The test environment of an executor: the topics of a separate namespace, with a stand-in for every other part.
 
 It writes to `orders` as a desk would. For executors that simulate a market, it provides one: quotes on `ticks`, and
-`journal` and `progress` as sequencer and desk would write them. It reads `fills` and changes nothing else.
+`journal` and `progress` as sequencer and desk would write them. It reads the fills and changes nothing else.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import (
     BOOKS,
-    FILLS,
+    FILL_TOPICS,
     JOURNAL,
     ORDERS,
     PROGRESS,
@@ -46,7 +46,7 @@ from quorum.streams.kafka.wire import (
 from quorum.streams.ops.changes import change_request
 
 QUOTE_EVERY_S = 0.2
-_FRESH = (ORDERS, FILLS, JOURNAL)
+_FRESH = (ORDERS, *FILL_TOPICS, JOURNAL)
 
 
 class Stage(ABC):
@@ -116,13 +116,15 @@ class KafkaStage(Stage):
         self._kafka, self._partition = kafka, partition_of(book.name)
         self._producer = Producer(kafka.producer())
         self._consumer = Consumer(kafka.consumer("conformance"))
+        self._topics = {kafka.name(topic): topic for topic in FILL_TOPICS}
+        """Both are read, so that an answer on the wrong one is reported."""
 
     def __enter__(self) -> Self:
-        """Start the book with its first journal entry and the desk's answer, and read `fills` from the beginning."""
+        """Start the book with its first journal entry and the desk's answer, and read the fills from the beginning."""
         request = self._journal(change_request(self._book, "conformance"))
         for answer in RunningBook(self._book.name, runtime=live(self._book.code)).process([request]):
             self._produce(BOOKS, answer, partition=self._partition)
-        self._consumer.assign([TopicPartition(self._kafka.name(FILLS), n, 0) for n in range(PARTITIONS)])
+        self._consumer.assign([TopicPartition(name, n, 0) for name in self._topics for n in range(PARTITIONS)])
         return self
 
     def __exit__(
@@ -192,9 +194,9 @@ class KafkaStage(Stage):
 
     def _read(self, message: Message) -> Reply:
         if (error := message.error()) is not None:
-            raise KafkaError(f"{self._kafka.name('fills')} cannot be read: {error.str()}")
+            raise KafkaError(f"{message.topic()} cannot be read: {error.str()}")
         partition, offset = cast("int", message.partition()), cast("int", message.offset())
-        record = Record(FILLS, partition, offset, message.timestamp()[1], message.value())
+        record = Record(self._topics[message.topic() or ""], partition, offset, message.timestamp()[1], message.value())
         return read_reply(self._book, record, message.key() or b"", time.time_ns())
 
 

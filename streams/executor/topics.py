@@ -7,19 +7,21 @@ that opens the id therefore finds everything that its predecessor may still send
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import closing
 from logging import getLogger
-from typing import cast
+from typing import NamedTuple, cast
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 
 from quorum.agents.executor.messages import Request
-from quorum.schemas.base import Event
+from quorum.schemas.base import Event, derived_event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, RefusedError
+from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.operations import ExecutorReported
-from quorum.schemas.events.placements import PlacementStarted
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.fields import as_name
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import RETRY_S, newest_first, newest_position, read_back
@@ -36,8 +38,21 @@ REMEDY = 'check the stops at the venue, then follow "A real book has lost record
 log = getLogger("quorum.executor")
 
 
-def history(kafka: Kafka, book: str) -> tuple[list[Event], int]:
-    """Return a book's orders followed by its fills, and the next offset of `orders`. Raises KafkaError."""
+class History(NamedTuple):
+    """What the topics contain of a book."""
+
+    events: list[Event]
+    """Its orders, followed by its fills. Placements that belong to no open order are left out."""
+    orders_end: int
+    """The next offset of `orders`."""
+    orphaned: frozenset[str]
+    """The orders that those placements name."""
+    unreported: list[DifferenceFound]
+    """A difference for each of those placements that no executor has reported yet."""
+
+
+def history(kafka: Kafka, book: str) -> History:
+    """Read a book's history. Raises KafkaError if the topics have lost the record of what was sent."""
     partition = partition_of(book)
     journaled = newest_position(kafka, partition).offsets.get(FILLS, {}).get(str(partition), 0)  # before the ends
     for (topic, _), (low, high) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
@@ -50,9 +65,38 @@ def history(kafka: Kafka, book: str) -> tuple[list[Event], int]:
     orders = list(read_back(kafka, ORDERS, partition, 0))
     fills = [event for each in answers if (event := read_own(each, Event)) and _belongs(event, FILLS, book)]
     requests = list(_requests(orders, book))
-    if lost := {each.order for each in fills if isinstance(each, PlacementStarted)} - {each.id for each in requests}:
-        raise KafkaError(f"topic {ORDERS} lacks {len(lost):,} of the orders that {book} has placed; {REMEDY}")
-    return [*requests, *fills], cast("int", orders[-1].offset()) + 1 if orders else 0
+    usable, orphans = _without_orphans(requests, fills)
+    reported = {each.id for each in fills if isinstance(each, DifferenceFound)}
+    return History(
+        [*requests, *usable],
+        cast("int", orders[-1].offset()) + 1 if orders else 0,
+        frozenset(each.order for each in orphans),
+        [found for found in map(_difference, orphans) if found.id not in reported],
+    )
+
+
+def _without_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[list[Event], list[PlacementStarted]]:
+    """Split off the placements that belong to no open order: they are wrong, or `orders` has lost records.
+
+    They must not keep the executor from starting, because nothing could close the book's positions then.
+    """
+    open_orders = {(each.instrument, each.id) for each in requests if isinstance(each, OrderRequested)}
+    usable: list[Event] = []
+    orphans: list[PlacementStarted] = []
+    for event in fills:
+        if isinstance(event, PlacementStarted) and (event.key, event.order) not in open_orders:
+            orphans.append(event)
+            continue
+        if isinstance(event, OrderAnswer) and ends_order(event):
+            open_orders.discard((event.key, event.order))
+        usable.append(event)
+    return usable, orphans
+
+
+def _difference(orphan: PlacementStarted) -> DifferenceFound:
+    text = as_name(f"{FILLS} has a placement that belongs to no open order on {ORDERS}: {orphan.id}")
+    fields = {"key": orphan.key, "about": "order", "text": text, "advice": f"It is ignored; {REMEDY}."}
+    return derived_event(DifferenceFound, orphan.id, "history", 0, book=orphan.book, at=time.time_ns(), **fields)
 
 
 def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:
@@ -97,16 +141,23 @@ def _requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
 class Orders:
     """Follows a book's orders and cancels."""
 
-    def __init__(self, kafka: Kafka, book: str, offset: int) -> None:
-        self._book = book
+    def __init__(self, kafka: Kafka, book: str, offset: int, orphaned: Container[str] = ()) -> None:
+        """Start at `offset`. `orphaned` are orders whose placements the executor's history has left out."""
+        self._book, self._orphaned = book, orphaned
         self._consumer = Consumer(kafka.consumer("reader"))
         self._consumer.assign([TopicPartition(kafka.name(ORDERS), partition_of(book), offset)])
 
     def poll(self, wait_s: float) -> list[Request]:
-        """Return the new requests as soon as there is one. Raises KafkaException."""
+        """Return the new requests as soon as there is one. Raises KafkaException.
+
+        Raises KafkaError if an orphaned order turns up: without a new look at the history, it would be placed again.
+        """
         first = self._consumer.poll(wait_s)
         messages = [] if first is None else [first, *self._consumer.consume(MAX_POLL_RECORDS, 0)]
-        return list(_requests(messages, self._book))
+        requests = list(_requests(messages, self._book))
+        if any(each.id in self._orphaned for each in requests):
+            raise KafkaError(f"an order that was already placed is back on topic {ORDERS}")
+        return requests
 
     def close(self) -> None:
         self._consumer.close()
@@ -118,12 +169,17 @@ class FencedLog:
     def __init__(self, kafka: Kafka, book: str, venue: str) -> None:
         self._kafka, self._book = kafka, book
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
-        self.orders_end = 0
-        """Offset in `orders` up to which `read` has come."""
+        self._orders_end, self._orphaned = 0, frozenset[str]()
 
     def read(self) -> list[Event]:
-        events, self.orders_end = history(self._kafka, self._book)
+        events, self._orders_end, self._orphaned, unreported = history(self._kafka, self._book)
+        if unreported:
+            self.append(unreported)  # halts the book
         return events
+
+    def new_orders(self) -> Orders:
+        """Follow the orders after those that `read` has returned."""
+        return Orders(self._kafka, self._book, self._orders_end, self._orphaned)
 
     def append(self, events: Sequence[Event]) -> None:
         self._commit(FILLS, partition_of(self._book), events)

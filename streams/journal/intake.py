@@ -23,15 +23,16 @@ from quorum.schemas.errors import BookError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, Command
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.refusals import DUPLICATE, reason_class
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import TOPIC_OF, TOPICS_OF
 from quorum.strategies.runtime import UntrustedError, live
 from quorum.streams.kafka.letters import Record, refusal
+from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, FILLS, PAPER_FILLS
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
 STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
-TIMELESS = frozenset({"fills"})
+TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding"})
 PUBLIC = MARKET | {"tweets", "news"}
@@ -74,11 +75,17 @@ def is_in_the_future(topic: str, observed_at: int, now: int) -> bool:
     return observed_at > now + MAX_CLOCK_SKEW_NS and topic not in TIMELESS
 
 
-class Intake:
-    """Assigns records to books. It remembers accepted ids, so that duplicates count only once.
+def identity_of(topic: str, book: str, event_id: str) -> str:
+    """Return the key for detecting duplicates, so that nobody can block an event by using its id first.
 
-    Ids are separate for each topic, so nobody can block an event by using its id on another topic.
+    Ids are separate for each topic. Those of fills are separate for each book, because a journal does not tell which of
+    the two topics a fill came from.
     """
+    return f"{FILLS}/{book}/{event_id}" if topic in FILL_TOPICS else f"{topic}/{event_id}"
+
+
+class Intake:
+    """Assigns records to books. It remembers accepted ids, so that duplicates count only once."""
 
     def __init__(self, books: Sequence[Book], stale_ns: int = STALE_NS) -> None:
         """Accept records for these books. `stale_ns` is the maximum age of an event when its record is written."""
@@ -93,11 +100,12 @@ class Intake:
     def set_books(self, books: Sequence[Book], begun: Iterable[str] = (), retired: Collection[str] = ()) -> None:
         """Accept records for these books from now on.
 
-        `begun` are books that have a journal but no settings yet; they accept only commands.
+        `begun` are books that have a journal but no settings yet; they have no prices, and so no paper fills.
         """
         self._by_instrument: dict[str, list[str]] = {}
         self._by_text: dict[str, list[str]] = {}
         self._names, self._retired = {*begun, *(book.name for book in books)}, retired
+        self._on_paper = {book.name for book in books if not book.accounts}
         self._all_texts = [book.name for book in books if not book.text.keys]
         for book in books:
             for instrument in book.instruments:
@@ -131,6 +139,10 @@ class Intake:
         """Return whether a book accepts commands, verdicts and fills."""
         return name in self._names and name not in self._retired
 
+    def concerned(self, topic: str, name: str) -> str:
+        """Return the book to alert about a refused record that names it. `paper-fills` never concerns a real one."""
+        return name if self.knows(name) and (topic != PAPER_FILLS or name in self._on_paper) else ""
+
     def accept(self, record: Record, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:
         """Return the event and the names of the books that it concerns, possibly none; or the refusal.
 
@@ -139,10 +151,10 @@ class Intake:
         """
         try:
             event = self._decode(record, max(now, latest))
-            name = f"{record.topic}/{event.id}"  # same as `schemas.topics.identity`, but faster
+            name = identity_of(record.topic, event.book or event.key, event.id)
             if name in self._accepted or name in self._accepted_earlier:
                 raise self._duplicate(name, record, event)
-            books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event)]
+            books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
         self._accepted[name] = hash(record.value)
@@ -161,7 +173,7 @@ class Intake:
         if event is None:
             event = record.event = decode(record.value)
         kind = type(event).__name__
-        if TOPIC_OF[type(event)] != record.topic:
+        if record.topic not in TOPICS_OF[type(event)]:
             raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)
         if is_in_the_future(record.topic, event.observed_at, now):
             raise RefusedError(kind, "observed_at", "lies in the future", event.id)
@@ -179,7 +191,7 @@ class Intake:
         reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
         return RefusedError(type(event).__name__, "id", reason, event.id)
 
-    def _book_of(self, event: Event) -> str:
+    def _book_of(self, event: Event, record: Record) -> str:
         """Return the book that an event names. The instrument is not checked, so that no fill is refused for it."""
         kind, name = type(event).__name__, event.book or event.key
         if name in self._retired:
@@ -189,6 +201,10 @@ class Intake:
             self._names.add(name)
         elif name not in self._names:
             raise RefusedError(kind, "book", f"there is no book {name}", event.id)
+        if record.topic == FILLS and name in self._on_paper:
+            raise RefusedError(kind, "book", f"{name} has no `accounts`, so it reads only {PAPER_FILLS}", event.id)
+        if record.topic == PAPER_FILLS and name not in self._on_paper:
+            raise RefusedError(kind, "book", f"{name} does not trade on paper, so it reads only {FILLS}", event.id)
         return name
 
 
@@ -212,15 +228,18 @@ def _check_settings(event: BookChangeRequested, name: str) -> None:
 
 def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
     """Return the alert for a refused fill, because money may have moved, or for refused settings; else None."""
-    if letter.position.startswith("fills/") and reason_class(letter.reason) != DUPLICATE:
+    topic, is_duplicate = letter.position.partition("/")[0], reason_class(letter.reason) == DUPLICATE
+    if topic == FILLS and not is_duplicate:
         text = f"a fill was not booked: {letter.reason}; compare the position with the venue's, then see"
-    elif letter.position.startswith("control/") and letter.reason.startswith("BookChangeRequested.settings"):
+    elif topic == PAPER_FILLS and not is_duplicate:
+        text = f"a paper fill was not booked: {letter.reason}; check who can write to {PAPER_FILLS}, and see"
+    elif topic == CONTROL and letter.reason.startswith("BookChangeRequested.settings"):
         text = f"settings were not applied: {letter.reason}. If no operator sent them, see"
     else:
         return None
     return AlertRaised(
         id=derived_id(letter.id, "alert", 0),
-        key=book or letter.key,
+        key=book or topic,  # the sender chose the letter's key, and could make it the name of any book
         occurred_at=letter.observed_at,
         observed_at=letter.observed_at,
         book=book,

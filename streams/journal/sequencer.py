@@ -37,7 +37,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.reading import newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CONTROL, FILLS, JOURNAL
+from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, JOURNAL, PAPER_FILLS
 from quorum.streams.monitoring.metrics import SequencerMeter
 
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
@@ -165,6 +165,8 @@ class Sequencer:
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
             self._mark_fills()
+        if self._journal.seqs:  # a journal of release 0.1.0 has read nothing of this topic, and must miss nothing
+            offsets.setdefault(PAPER_FILLS, dict.fromkeys(map(str, range(PARTITIONS)), 0))
         inputs = Subscription(self._kafka, self._readers, INPUTS if needed else COMMANDS, offsets, self._is_relevant)
         try:
             self._current_at = self._extended_at = self._clock()
@@ -177,13 +179,13 @@ class Sequencer:
             self._meter.forget()
 
     def _mark_fills(self) -> None:
-        """Save where `fills` ends before a book's first entry, because the book reads it from there.
+        """Save where the fills end before a book's first entry, because the book reads them from there.
 
         The executor of a venue may write as soon as a desk has started the book, before this sequencer learns of it.
         """
-        saved = self._journal.offsets.setdefault(FILLS, {})
-        for (_, n), (_, end) in bounds_of(self._kafka, [(FILLS, n) for n in range(PARTITIONS)]).items():
-            saved.setdefault(str(n), end)
+        places = [(topic, n) for topic in FILL_TOPICS for n in range(PARTITIONS)]
+        for (topic, n), (_, end) in bounds_of(self._kafka, places).items():
+            self._journal.offsets.setdefault(topic, {}).setdefault(str(n), end)
 
     def _check_journal(self) -> None:
         """Raise KafkaError if the journal is empty but a desk has processed entries of it.
@@ -265,7 +267,7 @@ class Sequencer:
             is_early = is_in_the_future(record.topic, head.observed_at, max(now, latest))
             if self._refuses_for_all or record.topic == CONTROL or is_early:
                 self._letters.append(accepted)
-                alert = alert_about(accepted, head.name if self._intake.knows(head.name) else "")
+                alert = alert_about(accepted, self._intake.concerned(record.topic, head.name))
                 self._alerts.extend([alert] if alert else [])
             return
         event, books = accepted

@@ -17,7 +17,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.journal.intake import REMEMBERED_IDS
+from quorum.streams.journal.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.kafka.reading import newest_first, newest_position
 from quorum.streams.kafka.records import EntryHead, JournalRecord
 from quorum.streams.kafka.settings import Kafka
@@ -87,7 +87,7 @@ class Journal:
     def _restore_entry(self, head: EntryHead) -> str:
         """Return an entry's identity and remember its time, because a journal's time never goes back."""
         self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
-        return f"{_TOPICS.get(head.type, JOURNAL)}/{head.id}"
+        return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id)
 
     def entry(self, event: Event, book: str) -> bytes:
         """Return an event encoded as the next entry of a book's journal. Its time is never before the last entry's."""

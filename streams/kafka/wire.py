@@ -25,10 +25,12 @@ __all__ = [
     "DEAD_LETTERS",
     "EXECUTORS",
     "FILLS",
+    "FILL_TOPICS",
     "JOURNAL",
     "KEYED_BY_BOOK",
     "OFFSET",
     "ORDERS",
+    "PAPER_FILLS",
     "PROGRESS",
     "REQUESTS",
     "SNAPSHOTS",
@@ -48,6 +50,9 @@ VERDICTS = "verdicts"
 CALLS = "model-calls"
 ORDERS = "orders"
 FILLS = "fills"
+PAPER_FILLS = "paper-fills"
+FILL_TOPICS = (FILLS, PAPER_FILLS)
+"""A book with `accounts` takes its executor's events only from the first, any other book only from the second."""
 EXECUTORS = "executors"
 PROGRESS = "progress"
 BOOKS = "books"

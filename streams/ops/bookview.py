@@ -41,9 +41,13 @@ class _Instrument(msgspec.Struct):
     id: str
 
 
+class _Account(msgspec.Struct):
+    kind: str = ""
+
+
 class _Settings(msgspec.Struct):
     instruments: list[_Instrument] = []
-    accounts: dict[str, msgspec.Raw] = {}
+    accounts: dict[str, _Account] = {}
 
 
 class BookView(msgspec.Struct, kw_only=True):
@@ -97,6 +101,8 @@ class BookView(msgspec.Struct, kw_only=True):
     instruments: tuple[str, ...] = ()
     accounts: tuple[str, ...] = ()
     """Venues at which the book trades real money."""
+    reporting: tuple[str, ...] = ()
+    """Those of them at which Quorum's executor trades. A user's own sends no reports."""
     executors: dict[str, ExecutorReported] = {}
     """The newest report of each venue's executor."""
 
@@ -106,12 +112,13 @@ class BookView(msgspec.Struct, kw_only=True):
         with suppress(*UNREADABLE):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
+            self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
         if event.seq == 1:
             self.begun_at = event.observed_at
 
     def venue_problems(self, now: int, *, differences: bool = True) -> Iterator[str]:
         """Yield why orders do not reach the book's accounts at `now`, with or without `differences` from the venue."""
-        for venue in self.accounts:
+        for venue in self.reporting:
             report = self.executors.get(venue)
             if report is None or now - report.observed_at > SILENT_NS:
                 yield f"no executor reports from {venue}; run `quorum worker executor BOOK.yaml --venue {venue}`"

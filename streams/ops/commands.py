@@ -34,7 +34,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.records import JournalRecord, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PROGRESS
+from quorum.streams.kafka.wire import BOOKS, CONTROL, DEAD_LETTERS, FILL_TOPICS, JOURNAL, ORDERS, PROGRESS
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.operators import signed
 from quorum.streams.ops.outcome import Outcome
@@ -47,7 +47,7 @@ MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 offsets, searched for the answer to a command."""
 PORTFOLIO = TOPIC_OF[PositionChanged]
 ALERTS = TOPIC_OF[AlertRaised]
-FOLLOWED = {topic: NEWEST[topic] for topic in (PROGRESS, ORDERS, FILLS, ALERTS)}
+FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, ORDERS, *FILL_TOPICS, ALERTS)}
 
 
 def command(kafka: Kafka, unsigned: Command, wait_s: float, *, sign: bool = True) -> Outcome:
@@ -175,6 +175,6 @@ def _in_journal(message: Message, event_id: str) -> Outcome | None:
 def _refusal(message: Message, event_id: str) -> Outcome | None:
     """Return the refusal of the event, if this is its dead letter: the letter's key is the id of the event."""
     letter = read_own(message, RecordRefused)
-    if letter is not None and letter.key == event_id[:100]:
+    if letter is not None and letter.key == event_id[:100] and letter.position.startswith(f"{CONTROL}/"):
         return Outcome(refused=letter.reason)
     return None

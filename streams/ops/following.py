@@ -43,7 +43,7 @@ from quorum.streams.kafka.wire import (
     CONTROL,
     DEAD_LETTERS,
     EXECUTORS,
-    FILLS,
+    FILL_TOPICS,
     JOURNAL,
     PROGRESS,
     REQUESTS,
@@ -211,11 +211,11 @@ class Follower:
     def _add_skipped_inputs(self, skipped: Mapping[int, Position]) -> None:
         """Queue the commands and the venue's answers that were journaled before the window, from their own topics."""
         inputs: dict[str, list[Event]] = defaultdict(list)
-        for topic in (CONTROL, FILLS):
+        for topic in (CONTROL, *FILL_TOPICS):
             for n in sorted({n for position in skipped.values() for n in position.offsets.get(topic, ())}):
                 for message in read_back(self._kafka, topic, int(n), 0):
                     event = read_own(message, Event)
-                    if event is None or TOPIC_OF[type(event)] != topic:
+                    if event is None or not self.overview.trusts(topic, event):
                         continue
                     book = event.key if topic == CONTROL else event.book
                     read = skipped.get(partition_of(book), Position()).offsets.get(topic, {}).get(n, 0)

@@ -1,6 +1,6 @@
 """The current state of every book, from the newest records of the topics and all that follow.
 
-The result does not depend on the order in which topics are read, and duplicate records change nothing. Only the newest
+Settings are read first. The order of the other topics does not matter, and duplicates change nothing. Only the newest
 records are read, so older facts may be missing; `Overview.partial` shows where.
 """
 
@@ -40,11 +40,11 @@ from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_or
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed, ProcessingFailed
 from quorum.schemas.fields import BOOK_NAME
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import TOPICS, TOPICS_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import header_of, position_of, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILLS, JOURNAL, ORDERS, PROGRESS
+from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILL_TOPICS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.streams.ops.bookview import BookView, day_of
 
 PORTFOLIO = "portfolio"
@@ -56,7 +56,7 @@ NEWEST = {
     PORTFOLIO: 2_000,
     "risk-decisions": 2_000,
     ORDERS: 2_000,
-    FILLS: 4_000,
+    **dict.fromkeys(FILL_TOPICS, 4_000),
     "control": 2_000,
     "alerts": 500,
 }
@@ -81,7 +81,7 @@ class Overview:
         """Partitions of which only the newest records were read."""
         self._seqs: dict[tuple[str, str], int] = {}
         self._closed: set[str] = set()
-        """Ids of completed orders and of confirmations that need no answer any more; `BOOK/TEXT` for decided texts."""
+        """`BOOK/ID` of completed orders, of confirmations that need no answer any more, and of decided texts."""
         self._failed_at: dict[str, int] = {}
 
     def at_end_of_journal(self, seqs: Mapping[str, int], written_at: int) -> None:
@@ -103,6 +103,11 @@ class Overview:
                 return  # sent again after a restart
             self._seqs[stream] = event.seq
         handler(self, self._view(book), event)
+
+    def trusts(self, topic: str, event: Event) -> bool:
+        """Return whether the writers of a topic may send an event. The book's settings must have been applied."""
+        view = self.books.get(event.book or event.key)
+        return topic in TOPICS_OF[type(event)] and not (topic == PAPER_FILLS and view and view.accounts)
 
     def in_order(self, *, retired: bool = False) -> list[BookView]:
         """Return the books that have settings or a journal, by name; retired ones only if requested.
@@ -194,23 +199,23 @@ class Overview:
         view.breaker_actions.pop(_breaker(event), None)
 
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
-        if event.id not in self._closed:
+        if f"{view.book}/{event.id}" not in self._closed:
             view.orders[event.id] = event
 
     def on_order_answered(self, view: BookView, event: OrderAnswer) -> None:
         if not ends_order(event):
             return
-        self._closed.add(event.order)
+        self._closed.add(f"{view.book}/{event.order}")
         view.orders.pop(event.order, None)
 
     def on_confirmation_requested(self, view: BookView, event: ConfirmationRequested) -> None:
-        if event.id not in self._closed:
+        if f"{view.book}/{event.id}" not in self._closed:
             view.confirmations[event.id] = event
 
     def on_trade_decided(self, view: BookView, event: TradeApproved | TradeRejected) -> None:
         """Remove the confirmations of a decided proposal. An answer alone removes none: the book may refuse it."""
         for each in [each for each in view.confirmations.values() if each.proposal == event.proposal]:
-            self._closed.add(each.id)
+            self._closed.add(f"{view.book}/{each.id}")
             del view.confirmations[each.id]
 
     def on_news_flagged(self, view: BookView, event: NewsFlagged) -> None:
@@ -290,8 +295,10 @@ class Watcher:
                 self.overview.partial.add(n)
         for place, at in self._since_orders(starts).items():
             starts[place] = min(at, starts[place])
-        for topic, message in _read_to_end(self._kafka, self._consumer, self._names, starts):
-            self._process(topic, message)
+        settings = {place: starts.pop(place) for place in places if place[0] == BOOKS}
+        for each in (settings, starts):
+            for topic, message in _read_to_end(self._kafka, self._consumer, self._names, each):
+                self._process(topic, message)
         self._read_journal_ends()
         return self
 
@@ -316,18 +323,18 @@ class Watcher:
         If an answer were missed, a completed order would appear as open.
         """
         orders = {place: at for place, at in starts.items() if place[0] == ORDERS}
-        if not orders or (FILLS, 0) not in starts:
+        if not orders or (PAPER_FILLS, 0) not in starts:
             return {}
         oldest: dict[int, int] = {}
         consumer = _consumer(self._kafka)
         try:
             for _, message in _read_to_end(self._kafka, consumer, self._names, orders):
                 oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
-            queries = [TopicPartition(self._kafka.name(FILLS), n, at_ms) for n, at_ms in oldest.items()]
+            queries = [TopicPartition(self._kafka.name(topic), *at) for topic in FILL_TOPICS for at in oldest.items()]
             found = consumer.offsets_for_times(queries, TIMEOUT_S) if queries else []
         finally:
             consumer.close()
-        return {(FILLS, each.partition): each.offset for each in found if each.offset >= 0}
+        return {(self._names[each.topic], each.partition): each.offset for each in found if each.offset >= 0}
 
     def follow(self, seconds: float) -> None:
         """Process new records for up to `seconds`, then update how far the journals reach."""
@@ -344,9 +351,12 @@ class Watcher:
         if kind is not None and kind not in _HANDLED_TYPES:
             return
         try:
-            self.overview.apply(decode(message.value() or b""))
+            event = decode(message.value() or b"")
         except RefusedError:
             report_skipped(message, "a record that is not an event")
+            return
+        if self.overview.trusts(topic, event):
+            self.overview.apply(event)
 
     def _read_journal_ends(self) -> None:
         """Read the newest record of each journal partition that has grown. Other journal records are not read."""
@@ -375,7 +385,7 @@ def _read_to_end(
     kafka: Kafka, consumer: Consumer, names: Mapping[str, str], starts: Mapping[tuple[str, int], int]
 ) -> Iterator[tuple[str, Message]]:
     """Yield the records of partitions from these offsets to their current ends. Raises KafkaError if none arrive."""
-    consumer.assign([TopicPartition(kafka.name(topic), n, at) for (topic, n), at in starts.items()])
+    consumer.incremental_assign([TopicPartition(kafka.name(topic), n, at) for (topic, n), at in starts.items()])
     unfinished = set(starts)
     while unfinished:
         messages = consumer.consume(10_000, 0.05) or consumer.consume(1, TIMEOUT_S)

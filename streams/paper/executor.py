@@ -1,6 +1,6 @@
 """The paper executor: fills the orders of one journal partition, each exactly once.
 
-The `fills` topic is the only record of what was produced. A new executor fences the old one by its transactional id,
+Topic `paper-fills` is the only record of what was produced. A new executor fences the old one by its transactional id,
 restores the latest states, reads the fills produced since, and continues without repeating them. So no separate offset
 has to be kept in step with the output. An answer dated in the future is held back until its time.
 
@@ -23,18 +23,18 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.lifecycle import BookRetired
-from quorum.schemas.events.operations import AlertRaised, JournalProcessed
+from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_position, read_back
 from quorum.streams.kafka.records import entries_of, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
-from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, FILLS, JOURNAL, ORDERS, PROGRESS, headers_of, key_of
+from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, headers_of, key_of
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.logs import printable
 from quorum.streams.paper.account import Answer, Order, PaperBook, snapshot_key
@@ -114,12 +114,12 @@ class PaperExecutor:
         self._books = {name: self._new_book(name) for name in sorted(set(names))}
         accounts = {snapshot_key(name): book for name, book in self._books.items()}
         restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
-        places = [(topic, self._partition) for topic in (*self._topics.values(), FILLS)]
+        places = [(topic, self._partition) for topic in (*self._topics.values(), PAPER_FILLS)]
         bounds = {topic: found for (topic, _), found in bounds_of(self._kafka, places).items()}
-        since = {name: _resume_offset(FILLS, book.offsets.fills, bounds) for name, book in self._books.items()}
+        since = {name: _resume_offset(PAPER_FILLS, book.offsets.fills, bounds) for name, book in self._books.items()}
         self._fills_end = start = min(since.values(), default=0)
         produced: dict[str, list[Answer]] = {name: [] for name in self._books}
-        for message in read_back(self._kafka, FILLS, self._partition, start):
+        for message in read_back(self._kafka, PAPER_FILLS, self._partition, start):
             self._fills_end = cast("int", message.offset()) + 1
             answer = read_own(message, Event)
             if isinstance(answer, Answer) and answer.book in produced and self._fills_end > since[answer.book]:
@@ -218,8 +218,8 @@ class PaperExecutor:
         """Execute nothing more for a book whose records do not fit together. The next executor tries again."""
         self._retire(book.name)
         log.critical("book is no longer executed", extra={"book": book.name, "error": repr(error)})
-        text = f"paper orders are not executed until the executor is restarted: {error}"
-        self._alert(book, f"{book.seq}/stopped", printable(text)[:MAX_NOTE_CHARS])
+        text = printable(f"paper orders are no longer executed: {error}")[:MAX_NOTE_CHARS]
+        self._halt(book, f"{book.seq}/stopped", text, "Restart the executor.")
 
     def _resend_lost_orders(self) -> None:
         """Send orders again that their topic has lost, or give up their book if the journal produces none."""
@@ -245,18 +245,14 @@ class PaperExecutor:
         """Drop orders that do not follow from the journal: someone else can write to their topic."""
         unexpected = book.drop_unexpected_orders(order.id for order in self._derive_orders(book))
         if unexpected:
-            text = (
-                f"{len(unexpected)} orders do not follow from the journal and are not executed; check who can write to "
-                f"{ORDERS}"
-            )
             log.critical("ignored orders that no desk has sent", extra={"book": book.name, "orders": unexpected})
-            self._alert(book, unexpected[0], text)
+            text = f"{len(unexpected)} orders do not follow from the journal and are not executed"
+            self._halt(book, unexpected[0], text, f"Check who can write to {ORDERS}.")
 
-    def _alert(self, book: PaperBook, cause: str, text: str) -> None:
-        publisher, now = Publisher(self._kafka), self._clock()
-        fields = {"severity": "critical", "text": text}
-        publisher.send(derived_event(AlertRaised, cause, f"{book.name}/executor", 0, book=book.name, at=now, **fields))
-        publisher.confirm()
+    def _halt(self, book: PaperBook, cause: str, text: str, advice: str) -> None:
+        """Report a difference. It is no alert, because this user may write to no topic that real books share."""
+        fields = {"book": book.name, "at": self._clock(), "about": "order", "text": text, "advice": advice}
+        self._write(PAPER_FILLS, [derived_event(DifferenceFound, cause, f"{book.name}/executor", 0, **fields)])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
         """Yield the orders that the journal leads to, from at or before the first entry not yet processed."""
@@ -276,7 +272,7 @@ class PaperExecutor:
         now = self._clock()
         ready = [answer for book in self._books.values() for answer in book.release(max(now, book.now))]
         if ready:
-            self._write(FILLS, ready)
+            self._write(PAPER_FILLS, ready)
             self.fills += len(ready)
             metrics.executed(ready)
 
@@ -321,7 +317,7 @@ class PaperExecutor:
                 key=key_of(event),
                 value=encode(event),
                 headers=headers_of(event),
-                on_delivery=self._on_fill if topic == FILLS else None,
+                on_delivery=self._on_fill if topic == PAPER_FILLS else None,
                 timestamp=event.observed_at // NS_PER_MS if topic == ORDERS else 0,  # a lost order keeps its time
             )
         producer.commit_transaction(TIMEOUT_S)

@@ -17,6 +17,7 @@ from heapq import heappop, heappush
 from typing import cast
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
+from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
 from quorum.replay.archive.records import RANKS
@@ -104,7 +105,7 @@ class RehearsalSequencer:
         """`on_progress` receives the archive's time, in ns, and the number of entries so far."""
         self._kafka, self._partition = kafka, partition_of(book.name)
         self._journal = Journal(kafka, self._partition)
-        self._intake = Intake([book], stale_ns=LATEST_NS)
+        self._intake = Intake([replace(book, accounts={})], stale_ns=LATEST_NS)  # always on paper
         self._refused: list[RecordRefused] = []
         self._name, self._on_progress = book.name, on_progress
         self._places = [(topic.name, n) for topic in INPUTS for n in range(topic.partitions)]

@@ -118,7 +118,7 @@ class Cluster:
         """Return a valid record about this book with up to two fields changed, and sometimes damaged bytes."""
         event = random.choice((full, sparse))(case.kind)
         fields: dict[str, Any] = json.decode(encode(event))
-        at_book = case.topic in ("control", "verdicts", "fills")
+        at_book = case.topic in ("control", "verdicts", "fills", "paper-fills")
         fields |= {"id": f"{case.topic}-{self.offset}", "observed_at": self.now, "occurred_at": self.now}
         fields |= {"key": "book" if case.topic == "control" else random.choice((BTC, BTC, ETH, "DOGE"))}
         fields |= {"book": "book"} if at_book else {}

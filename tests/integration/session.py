@@ -26,18 +26,18 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first, newest_position, read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafka.wire import key_of
+from quorum.streams.kafka.wire import FILL_TOPICS, key_of
 from quorum.streams.ops.changes import request_changes
 from tests.patience import PATIENCE_S, is_reached
 
 ANSWERS = [
     (topic.name, n)
     for topic in TOPICS
-    if topic.name in ("verdicts", "fills", "orders")
+    if topic.name in ("verdicts", *FILL_TOPICS, "orders")
     for n in range(topic.partitions)
 ]
 QUIET_S = 1.5
@@ -199,9 +199,9 @@ class Session:
         assert not left, f"{left} events were not taken by the broker within {PATIENCE_S:g} s"
 
     def send_unchanged(self, *events: Event) -> None:
-        """Send events unchanged and wait until Kafka has them."""
+        """Send events unchanged, fills as paper fills, and wait until Kafka has them."""
         for event in events:
-            self.send(TOPIC_OF[type(event)], encode(event), key_of(event))
+            self.send(TOPICS_OF[type(event)][-1], encode(event), key_of(event))
         self._producer.flush()
 
     def send(self, topic: str, value: bytes | None, key: bytes = b"") -> None:
@@ -293,7 +293,8 @@ class Session:
         """Return the ids of orders that no executor has answered; it may still be starting."""
         partition = partition_of(book.name)
         orders = [decode_own(message.value() or b"") for message in read_back(self.kafka, "orders", partition, 0)]
-        fills = [decode_own(message.value() or b"") for message in read_back(self.kafka, "fills", partition, 0)]
+        answers = (message for topic in FILL_TOPICS for message in read_back(self.kafka, topic, partition, 0))
+        fills = [decode_own(message.value() or b"") for message in answers]
         ordered = {order.id for order in orders if isinstance(order, OrderRequested) and order.book == book.name}
         return ordered - {answer.order for answer in fills if isinstance(answer, OrderAnswer)}
 

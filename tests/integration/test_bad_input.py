@@ -35,7 +35,7 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.streams.journal.intake import TIMELESS
 from quorum.streams.kafka.letters import MAX_PAYLOAD_BYTES
 from quorum.streams.kafka.reading import read_back
@@ -151,7 +151,7 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
         session.start("worker", "sequencer")
         session.start("worker", "desk")
         for kind, fields in GOOD:
-            topic = TOPIC_OF[kind]
+            topic = TOPICS_OF[kind][-1]
             for value, reason in invalid_variants(kind, fields):
                 session.send(topic, value)
                 bad.append((topic, value, reason))
@@ -160,6 +160,10 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
             bad += [(topic, encode(event), "is a duplicate")] * 2
         late = good(OrderFilled, dict(GOOD)[OrderFilled], "late-fill", age_s=2000)
         session.send_unchanged(late)
+        real = encode(good(OrderFilled, dict(GOOD)[OrderFilled], "real-fill"))
+        session.send("fills", real)
+        session.flush()
+        bad.append(("fills", real, "reads only paper-fills"))
         letters = wait_for_letters(session, len(bad))
         session.wait_until_processed(book)
         done = export(kafka, book.name, tmp_path / "run")

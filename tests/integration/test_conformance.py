@@ -63,7 +63,7 @@ def book(tmp_path: Path) -> Path:
 
 def test_the_paper_executor_honors_the_contract(kafka: Kafka, book: Path) -> None:
     assert not_shown(kafka, book, [*QUORUM, "worker", "executor"]) == set()
-    answers = [decode(message.value() or b"") for message in read_back(kafka, "fills", partition_of("kit"), 0)]
+    answers = [decode(message.value() or b"") for message in read_back(kafka, "paper-fills", partition_of("kit"), 0)]
     parts = Counter(reply.order for reply in answers if isinstance(reply, OrderFilled))
     assert max(parts.values()) > 1, "the play shows partial fills"
 
@@ -88,7 +88,7 @@ def test_the_examples_refuse_a_book_with_a_real_account(kafka: Kafka, tmp_path: 
         [*run, "real"], cwd=ROOT, env=environment, capture_output=True, timeout=PATIENCE_S, check=False
     )
     assert (ended.returncode, b"real has a real account" in ended.stderr) == (1, True), ended.stderr
-    assert not list(read_back(kafka, "fills", partition_of("real"), 0))
+    assert not list(read_back(kafka, "paper-fills", partition_of("real"), 0))
 
 
 def _node_example(folder: Path) -> Path:

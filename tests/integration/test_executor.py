@@ -28,9 +28,9 @@ from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import (
     ACCOUNTS,
-    FILLS,
     JOURNAL,
     ORDERS,
+    PAPER_FILLS,
     PROGRESS,
     Position,
     frame_headers,
@@ -111,7 +111,7 @@ def publish(
 
 def fills(kafka: Kafka, partition: int) -> list[Event]:
     """Return the fills that a reader of committed records sees."""
-    return [decode(message.value() or b"") for message in read_back(kafka, FILLS, partition, 0)]
+    return [decode(message.value() or b"") for message in read_back(kafka, PAPER_FILLS, partition, 0)]
 
 
 def wait_for_fills(kafka: Kafka, partition: int, count: int) -> list[Event]:
@@ -244,7 +244,7 @@ def recreate_topic(kafka: Kafka, topic: str) -> None:
     assert create_topics(kafka) == [kafka.name(topic)]
 
 
-@pytest.mark.parametrize("topic", [ORDERS, PROGRESS, FILLS])
+@pytest.mark.parametrize("topic", [ORDERS, PROGRESS, PAPER_FILLS])
 def test_a_recreated_topic_causes_no_lost_or_repeated_fills(
     kafka: Kafka, history: History, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -261,10 +261,10 @@ def test_a_recreated_topic_causes_no_lost_or_repeated_fills(
     publish(kafka, history, Random(8), lo=2 * third, end=3 * third - 1)
     with running(PaperExecutor(kafka, partition, [history.book])) as ended:
         publish(kafka, history, Random(8), lo=3 * third - 1)
-        after = wait_for_fills(kafka, partition, len(history.answers) - (len(before) if topic == FILLS else 0))
+        after = wait_for_fills(kafka, partition, len(history.answers) - (len(before) if topic == PAPER_FILLS else 0))
         time.sleep(0.5)
     assert not ended
-    retained = before if topic == FILLS else []
+    retained = before if topic == PAPER_FILLS else []
     assert canonical(retained + fills(kafka, partition)) == canonical(retained + after) == canonical(history.answers)
 
 

@@ -9,10 +9,10 @@ from confluent_kafka import Producer
 from msgspec.structs import replace
 
 from quorum.schemas.codec import encode
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import TOPIC_OF, TOPICS_OF
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CONTROL, FILLS, JOURNAL, Position, frame_headers
+from quorum.streams.kafka.wire import CONTROL, JOURNAL, PAPER_FILLS, Position, frame_headers
 from quorum.streams.ops import following
 from quorum.streams.ops.following import Follower
 from tests.integration.test_status import wait_for_leaders
@@ -27,9 +27,13 @@ YEAR_S = 365 * 86_400
 def publish(kafka: Kafka, run: SimulatedRun) -> None:
     """Write a simulated session to the topics, as sequencer and desk did long ago."""
     wait_for_leaders(kafka)
-    producer, book, read = Producer(kafka.client(enable_idempotence=True)), run.journal[0].book, {CONTROL: 0, FILLS: 0}
+    producer, book, read = (
+        Producer(kafka.client(enable_idempotence=True)),
+        run.journal[0].book,
+        {CONTROL: 0, PAPER_FILLS: 0},
+    )
     for entry, answers in zip(run.journal, run.answers, strict=True):
-        if (topic := TOPIC_OF[type(entry)]) in read:
+        if (topic := TOPICS_OF[type(entry)][-1]) in read:
             producer.produce(kafka.name(topic), encode(replace(entry, seq=0)), partition=0)
             read[topic] += 1
         headers = frame_headers(Position({book: entry.seq}, {topic: {"0": n} for topic, n in read.items()}), 1)
@@ -44,7 +48,7 @@ def publish(kafka: Kafka, run: SimulatedRun) -> None:
 def test_a_window_has_the_positions_orders_and_halts_from_before_it(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run = max(map(run_of, range(4)), key=lambda each: sum(TOPIC_OF[type(e)] == FILLS for e in each.journal))
+    run = max(map(run_of, range(4)), key=lambda each: sum(PAPER_FILLS in TOPICS_OF[type(e)] for e in each.journal))
     expected = filled(run)
     publish(kafka, run)
     busy = [entry.seq for entry in run.journal if expected.state_at(entry.seq).orders]

@@ -10,10 +10,11 @@ import pytest
 from confluent_kafka import Producer
 from msgspec.structs import replace
 
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode, decode_own, encode
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, DEAD_LETTERS, JOURNAL, ORDERS, PROGRESS
@@ -57,7 +58,7 @@ def history() -> History:
     return replayed(1)
 
 
-def test_the_executor_ignores_a_forged_order_and_raises_an_alert(kafka: Kafka, history: History) -> None:
+def test_the_executor_ignores_a_forged_order_and_halts_the_book(kafka: Kafka, history: History) -> None:
     partition = partition_of(history.book.name)
     order = next(order for order in history.orders if isinstance(order, OrderRequested))
     forged = replace(order, id="forged", seq=history.journal[-1].seq - 10)
@@ -66,10 +67,12 @@ def test_the_executor_ignores_a_forged_order_and_raises_an_alert(kafka: Kafka, h
     forge(kafka, ORDERS, partition, encode(forged))
     test_executor.publish(kafka, history, Random(7))
     with test_executor.running(PaperExecutor(kafka, partition, [history.book])) as ended:
-        found = test_executor.wait_for_fills(kafka, partition, len(history.answers))
+        found = test_executor.wait_for_fills(kafka, partition, len(history.answers) + 1)
     assert not ended
+    (difference,) = (event for event in found if isinstance(event, DifferenceFound))
+    assert decode(encode(difference)).book == history.book.name
+    found.remove(difference)
     assert test_executor.canonical(found) == test_executor.canonical(history.answers)
-    assert [alert.severity for alert in alerts(kafka)] == ["critical"]
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFilled, OrderRequested
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import FILLS, ORDERS
+from quorum.streams.kafka.wire import ORDERS, PAPER_FILLS
 from quorum.streams.lake.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 
@@ -33,8 +33,8 @@ def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka,
         session.wait_for("the journal goes on", session.journaled(book))
         time.sleep(1)  # from now on, all orders for these events are overdue
         session.start("worker", "desk")
-        session.wait_for("its orders are answered", lambda: bool(read(kafka, FILLS, partition)))
-        while not any(isinstance(answer, OrderFilled) for answer in read(kafka, FILLS, partition)):
+        session.wait_for("its orders are answered", lambda: bool(read(kafka, PAPER_FILLS, partition)))
+        while not any(isinstance(answer, OrderFilled) for answer in read(kafka, PAPER_FILLS, partition)):
             assert session.send_events(events, pause_s=0.01, limit=50), "the sample ended before an order was filled"
             session.wait_until_processed(book)
         session.wait_until_settled(book)
@@ -49,7 +49,7 @@ def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka,
     }
     late = {order for order, delay_ns in delays_ns.items() if delay_ns > NS_PER_S}
     prompt = delays_ns.keys() - late
-    answers = read(kafka, FILLS, partition)
+    answers = read(kafka, PAPER_FILLS, partition)
     assert late
     assert late <= {answer.order for answer in answers if isinstance(answer, OrderExpired)}
     assert not late & {answer.order for answer in answers if isinstance(answer, OrderAccepted | OrderFilled)}

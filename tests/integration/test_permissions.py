@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import re
 import socket
+import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from functools import partial
+from itertools import product
 from pathlib import Path
-from threading import Event
 from unittest.mock import Mock
 from urllib.error import HTTPError, URLError
 from urllib.request import urlopen
@@ -19,15 +21,18 @@ import yaml
 from confluent_kafka import KafkaError as Code
 from confluent_kafka import KafkaException, Message, Producer
 from confluent_kafka.admin import AclOperation, ResourceType
+from msgspec.structs import replace
 
 from deploy.kafka.broker import Broker, free_port
 from deploy.terraform.rotation import rotate
+from quorum.connectors.testvenue.server import serve
 from quorum.replay.audit.run import audit
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.topics import TOPICS, Role
+from quorum.schemas.events.placements import PlacementStarted
+from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Role
 from quorum.streams.kafka.acl import Differences, change, compare, rule_of, users_of
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.denials import explain_failure, missing_rights
@@ -43,17 +48,22 @@ from quorum.streams.kafka.permissions import (
     written_by,
 )
 from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import key_of
 from quorum.streams.monitoring.health import Health
+from quorum.streams.ops.bookview import BookView
+from quorum.streams.ops.overview import Watcher
 from tests.cli.commands import CommandResult, quorum
 from tests.connectors.receivers import HttpReceiver, running
+from tests.connectors.venues.rig import SPOT
 from tests.integration.session import Session, sample_events, settings_of, write_live_book
+from tests.integration.venues import VenueSession
 from tests.patience import PATIENCE_S
+from tests.schemas.samples import sparse
 
 PASSWORD = "hunter2-Zq9"
-ALL = AclOperation.ALL
+ALL, READ, WRITE = AclOperation.ALL, AclOperation.READ, AclOperation.WRITE
 ROUTES = {
     "channels": {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_URL"}},
     "routes": [{"to": ["a"], "kinds": ["other"]}],
@@ -184,14 +194,16 @@ def test_workers_wait_for_their_permissions_and_then_trade(
         def is_filled() -> bool:
             """Send more events, then look for a fill."""
             session.send_events(events, pause_s=0.01, limit=50, flush=False)
-            return "OrderFilled" in topic_text(session.kafka, "fills")
+            return "OrderFilled" in topic_text(session.kafka, "paper-fills")
 
         session.wait_for("an order is filled", is_filled)
         session.wait_for("a bar is made of trades", lambda: "ETH/USD@x" in topic_text(session.kafka, "bars"))
         paused = quorum("control", "pause", "alpha", "--wait", str(PATIENCE_S))
         assert paused.code == 0, paused.err
         session.wait_for("the pause is reported", lambda: bool(http.received))
-        session.wait_for("the fills are in the lake", lambda: any((tmp_path / "lake").rglob("fills/**/*.parquet")))
+        session.wait_for(
+            "the fills are in the lake", lambda: any((tmp_path / "lake").rglob("paper-fills/**/*.parquet"))
+        )
 
         enter(login(guarded, "viewer"), monkeypatch)
         (shown,) = json.loads(quorum("status", "--json").out)["books"]
@@ -232,6 +244,92 @@ def test_the_broker_rejects_writes_in_the_name_of_another_role(guarded: Broker, 
                     open_transactions(kafka, f"{names[0]}0")
 
 
+class RealSession(VenueSession):
+    """A real book whose workers are the users of their roles. The test itself is the administrator."""
+
+    def __init__(self, broker: Broker, kafka: Kafka, folder: Path) -> None:
+        super().__init__(kafka, folder)
+        self._broker = broker
+
+    def environment(self, *arguments: str) -> dict[str, str]:
+        role = "venue" if "--venue" in arguments else arguments[1] if arguments else "admin"
+        return super().environment() | settings_of(replace(login(self._broker, role), namespace=self.kafka.namespace))
+
+    def shown(self) -> BookView:
+        """Return the book as `quorum status` reads it."""
+        with Watcher(self.kafka) as watcher:
+            return watcher.overview.books["real"]
+
+    def forge(self, role: Role, events: Sequence[Event]) -> None:
+        """Write events to every topic that a role may write."""
+        producer = Producer(login(self._broker, role).producer())
+        for topic, event in product(written_by(role), events):
+            partition = partition_of("real") if topic != "executors" else 0
+            producer.produce(self.kafka.name(topic), encode(event), b"real", partition)
+        assert producer.flush(PATIENCE_S) == 0
+
+
+def forgeries(stop: str) -> list[Event]:
+    """Return a valid event of every type about the book `real`; answers name its stop."""
+    events: list[Event] = []
+    for kind in EVENT_TYPES:
+        now = time.time_ns()
+        named = {"order": stop, "instrument": SPOT.instrument} if TOPIC_OF[kind] == "fills" else {}
+        fields = {name: value for name, value in named.items() if name in kind.__struct_fields__}
+        envelope = {"id": f"forged-{now}", "book": "real", "seq": 10**9, "occurred_at": now, "observed_at": now}
+        events.append(replace(sparse(kind), key=SPOT.instrument, **envelope, **fields))
+    return events
+
+
+def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp_path: Path) -> None:
+    kafka = replace(login(guarded, "admin"), namespace="money.")
+    create_topics(kafka)
+    change(kafka, compare(kafka, users_of([])))
+    session = RealSession(guarded, kafka, tmp_path)
+    with serve(session.answer) as session.url, closing(session):
+        for role in ("sequencer", "desk"):
+            session.start("worker", role)
+        session.wait_for_clocks(session.book)
+        first = session.executor()
+        session.quote()
+        session.trade("long")
+        session.wait_for("the position has a stop", lambda: bool(session.engine.resting))
+        session.wait_until_processed(session.book)
+        before, resting = session.shown(), set(session.engine.resting)
+        (stop,) = before.orders
+
+        hidden = open_transactions(replace(login(guarded, "executor"), namespace=kafka.namespace), "executor-0")
+        session.forge("executor", forgeries(stop))
+        session.wait_until_processed(session.book)
+        after = session.shown()
+        assert (after.positions, after.orders, after.alert) == (before.positions, before.orders, before.alert)
+        assert (after.breakers, after.stopped, after.retired, set(session.engine.resting)) == ({}, "", False, resting)
+        assert "forged-" not in topic_text(kafka, "journal")
+
+        hidden.begin_transaction()  # it stays open, and hides all later records of these partitions
+        for topic in written_by("executor"):
+            hidden.produce(kafka.name(topic), b"{}", b"real", partition_of("real"))
+        assert hidden.flush(PATIENCE_S) == 0
+        session.stop(first)
+        session.forge("venue", [each for each in forgeries("nobody") if isinstance(each, PlacementStarted)])
+        session.executor()
+        session.wait_for("the bad placement halts the book", lambda: "invariant" in session.shown().breakers)
+        killed = session.command("control", "kill", "real", "--yes", "--wait", str(PATIENCE_S))
+        assert killed.returncode == 0, killed.stdout + killed.stderr
+        assert ([fill.side for fill in session.engine.fills], session.engine.resting) == (["buy", "sell"], {})
+
+
+def test_the_paper_executor_shares_nothing_that_it_can_write_with_another_role() -> None:
+    def writable(role: Role) -> set[Right]:
+        """Reading a group includes committing its offsets."""
+        return {each for each in rights_of(role) if each.operation == (READ if each.kind == GROUP else WRITE)}
+
+    for own, other in product(
+        writable("executor"), {x for role in ROLES if role != "executor" for x in writable(role)}
+    ):
+        assert own.kind != other.kind or not (own.name.startswith(other.name) or other.name.startswith(own.name))
+
+
 def test_acl_verify_names_missing_and_excess_permissions(administrator: Kafka, guarded: Broker, applied: None) -> None:
     revoked = {role: next(right for right in reversed(rights_of(role)) if right.kind == TOPIC) for role in ROLES}
     granted = [rule_of(administrator, Right(TOPIC, name, AclOperation.WRITE), "mallory") for name in ("orders", "*")]
@@ -254,7 +352,7 @@ def test_acl_verify_names_missing_and_excess_permissions(administrator: Kafka, g
 def test_names_the_permission_missing_to_join_a_group(guarded: Broker, applied: None) -> None:
     kafka = login(guarded, "viewer")
     with pytest.raises(KafkaException) as refused:
-        Membership(kafka, "executor", "orders", Mock(), health=Health("test")).run(Event())
+        Membership(kafka, "executor", "orders", Mock(), health=Health("test")).run(threading.Event())
     message = explain_failure(kafka, "executor", refused.value)
     assert message.startswith("user 'viewer' lacks Read on groups executor, executor-inputs; run `quorum acl apply`")
 

@@ -7,7 +7,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -20,16 +20,18 @@ from msgspec.structs import replace
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.book.parse import parse_book
+from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, ReplacedError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
-from quorum.schemas.events.placements import PlacementStarted
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.streams.executor import topics, worker
 from quorum.streams.executor.shadow import run_shadow, shadow_of
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka import transactions
+from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring.health import Health
@@ -126,10 +128,38 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
     assert history(kafka, "real")[0] == [accepted]
 
 
-def test_a_history_that_lacks_a_placed_order_is_refused(kafka: Kafka) -> None:
-    FencedLog(kafka, "real", "test").append([replace(sparse(PlacementStarted), book="real")])
-    with pytest.raises(KafkaError, match="lacks 1 of the orders that real has placed; check the stops"):
-        history(kafka, "real")
+@pytest.mark.parametrize("order", ["unknown", "of another instrument", "ended"])
+def test_a_placement_of_no_open_order_is_left_out_and_reported_once(kafka: Kafka, order: str) -> None:
+    as_desk(kafka, BOOK, OrderRequested)
+    (request,) = history(kafka, "real").events
+    ended = [replace(sparse(OrderRejected), book="real", key=SPOT.instrument, order=request.id)] * (order == "ended")
+    key, named = (
+        "ETH/USDT@test" if "instrument" in order else SPOT.instrument,
+        order if order == "unknown" else request.id,
+    )
+    FencedLog(kafka, "real", "test").append(
+        [*ended, replace(sparse(PlacementStarted), book="real", key=key, order=named)]
+    )
+    assert FencedLog(kafka, "real", "test").read() == [request, *ended]
+    *events, found = FencedLog(kafka, "real", "test").read()
+    assert (events, type(decode(encode(found))), history(kafka, "real").unreported) == (
+        [request, *ended],
+        DifferenceFound,
+        [],
+    )
+
+
+def test_a_lost_order_that_comes_back_is_not_placed_again(kafka: Kafka) -> None:
+    log = FencedLog(kafka, "real", "test")
+    placed = replace(sparse(PlacementStarted), book="real", key=SPOT.instrument, order="lost")
+    log.append([placed])
+    log.read()
+    publisher = Publisher(kafka)
+    publisher.send(replace(sparse(OrderRequested), id="lost", book="real", instrument=SPOT.instrument))
+    publisher.confirm()
+    with closing(log.new_orders()) as orders, pytest.raises(KafkaError, match="already placed"):
+        orders.poll(PATIENCE_S)
+    assert placed in log.read()
 
 
 def test_a_history_that_ends_before_the_journal_is_refused(kafka: Kafka) -> None:

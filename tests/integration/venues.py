@@ -76,6 +76,14 @@ class VenueSession(Session):
         command = [sys.executable, "-m", "quorum.cli", *arguments]
         return subprocess.run(command, env=self.environment(), capture_output=True, text=True, check=False)
 
+    def quote(self) -> None:
+        """Give the book a price for each instrument."""
+        now, price = time.time_ns(), float(PRICE)
+        quote: dict[str, Any] = {"bid": price, "ask": price, "bid_size": 9.0, "ask_size": 9.0}
+        for key in self.engine.markets:
+            self.send_unchanged(QuoteTicked(id=f"q/{key}", key=key, occurred_at=now, observed_at=now, **quote))
+        self.wait_until_processed(self.book)
+
     def trade(self, target: Target, instrument: str = SPOT.instrument) -> int:
         """Ask the book for a position, and return when that was, in ns."""
         stop = None if target == "flat" else float(PRICE * Decimal("0.9"))
@@ -104,9 +112,5 @@ def trading(kafka: Kafka, folder: Path, markets: Sequence[Market] = (SPOT,)) -> 
     with serve(session.answer) as session.url, closing(session):
         session.live = session.start("live")
         session.wait_for_clocks(session.book)
-        now, price = time.time_ns(), float(PRICE)
-        quote: dict[str, Any] = {"bid": price, "ask": price, "bid_size": 9.0, "ask_size": 9.0}
-        for key in session.engine.markets:
-            session.send_unchanged(QuoteTicked(id=f"q/{key}", key=key, occurred_at=now, observed_at=now, **quote))
-        session.wait_until_processed(session.book)
+        session.quote()
         yield session

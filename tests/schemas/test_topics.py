@@ -24,7 +24,7 @@ from quorum.schemas.events import (
     trades,
     verdicts,
 )
-from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Topic
+from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, TOPICS_OF, Topic
 
 MODULES = (
     accounting,
@@ -45,7 +45,7 @@ MODULES = (
 )
 
 
-def test_every_event_type_belongs_to_exactly_one_topic() -> None:
+def test_every_event_type_belongs_to_one_topic_but_an_executors_to_two() -> None:
     defined = {
         value
         for module in MODULES
@@ -56,7 +56,8 @@ def test_every_event_type_belongs_to_exactly_one_topic() -> None:
     assert len(EVENT_TYPES) == len(defined)
     for topic in TOPICS:
         for kind in topic.events:
-            assert TOPIC_OF[kind] == topic.name
+            assert TOPICS_OF[kind] == (("fills", "paper-fills") if "fills" in topic.name else (topic.name,))
+            assert TOPIC_OF[kind] == TOPICS_OF[kind][0]
 
 
 def test_names_are_unique_and_valid_in_kafka() -> None:
@@ -84,6 +85,7 @@ def test_only_topics_with_events_from_outside_are_inputs() -> None:
         "news",
         "verdicts",
         "fills",
+        "paper-fills",
         "control",
     ]
 

@@ -213,7 +213,7 @@ class MemoryStage(Stage):
             self.quote()
             self.executor.now += int(QUOTE_EVERY_S * NS_PER_S)
             for key, value, partition in self.executor.out[len(self.replies) :]:
-                record = Record("fills", partition, len(self.replies), self.now() // 1_000_000, value)
+                record = Record("paper-fills", partition, len(self.replies), self.now() // 1_000_000, value)
                 self.replies.append(read_reply(BOOK, record, key, self.now()))
 
 

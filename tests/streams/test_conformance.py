@@ -110,7 +110,7 @@ def test_a_breach_names_its_order_scenario_and_record() -> None:
     assert breach.scenario == "market"
     assert breach.text == "OrderCanceled, but the order is filled"
     assert json.loads(breach.record)["order"] == breach.order
-    assert breach.position.startswith("fills/3/")
+    assert breach.position.startswith("paper-fills/3/")
 
 
 class KeepsTheOldTrigger(Honest):

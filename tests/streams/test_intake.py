@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
+from itertools import product
 
 import msgspec
 import pytest
@@ -18,9 +19,12 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
-from quorum.schemas.topics import identity
-from quorum.streams.journal.intake import REMEMBERED_IDS, STALE_NS, Intake, alert_about, head_of
+from quorum.schemas.refusals import reason_class
+from quorum.schemas.topics import TOPICS, identity
+from quorum.streams.journal.intake import REMEMBERED_IDS, STALE_NS, Intake, alert_about, head_of, identity_of
 from quorum.streams.kafka.letters import Record
+from tests.schemas.samples import sparse
+from tests.streams.accounts import with_account
 
 NOW = 1_700_000_000 * NS_PER_S
 
@@ -89,8 +93,8 @@ def test_does_not_reject_events_that_no_book_reads() -> None:
 
 def test_accepts_a_fill_for_any_instrument() -> None:
     fill = OrderAccepted(id="f", key="DOGE/USD@x", book="alpha", occurred_at=NOW, observed_at=NOW, order="o")
-    assert accept(Intake([ALPHA]), record(fill, "fills")) == ["alpha"]
-    assert "there is no book alpha" in accept(Intake([BETA]), record(fill, "fills"))
+    assert accept(Intake([ALPHA]), record(fill, "paper-fills")) == ["alpha"]
+    assert "there is no book alpha" in accept(Intake([BETA]), record(fill, "paper-fills"))
 
 
 def test_rejects_a_command_signed_for_another_cluster() -> None:
@@ -173,22 +177,44 @@ def fill(quantity: str = "1") -> OrderFilled:
 
 def test_the_same_id_on_another_topic_is_no_duplicate() -> None:
     intake = Intake([ALPHA])
-    for event, topic in ((msgspec.structs.replace(tweet("BTC"), id="order/fill"), "tweets"), (fill(), "fills")):
+    for event, topic in ((msgspec.structs.replace(tweet("BTC"), id="order/fill"), "tweets"), (fill(), "paper-fills")):
         assert accept(intake, record(event, topic)) == ["alpha"]
+
+
+@pytest.mark.parametrize("kind", next(topic.events for topic in TOPICS if topic.name == "fills"))
+def test_each_book_takes_answers_only_from_the_topic_of_its_kind_of_money(kind: type[Event]) -> None:
+    intake = Intake([])
+    intake.set_books([ALPHA, with_account(BETA), with_account(BETA, "own", kind="own", exchange="")], begun=["new"])
+    taken = []
+    for topic, name in product(("paper-fills", "fills"), ("alpha", "beta", "own", "new")):
+        event = msgspec.structs.replace(sparse(kind), id=topic, book=name)
+        if isinstance(found := accept(intake, record(event, topic)), str):
+            assert reason_class(found) == "wrong_topic"
+        else:
+            taken.append((topic, *found))
+    assert taken == [("paper-fills", "alpha"), ("fills", "beta"), ("fills", "own"), ("fills", "new")]
+
+
+def test_a_paper_fill_cannot_claim_the_id_of_a_real_one() -> None:
+    intake, real = Intake([ALPHA, with_account(BETA)]), msgspec.structs.replace(fill(), book="beta")
+    intake.remember([identity_of("fills", "alpha", real.id)])  # as from the journal, after a restart
+    assert reason_class(str(accept(intake, record(fill(), "paper-fills")))) == "duplicate"
+    assert reason_class(str(accept(intake, record(real, "paper-fills")))) == "wrong_topic"
+    assert accept(intake, record(real, "fills")) == ["beta"]
 
 
 def test_a_fill_from_a_machine_whose_clock_is_ahead_counts_as_observed_now() -> None:
     at = NOW + 30 * NS_PER_S
     ahead = msgspec.structs.replace(fill(), occurred_at=at, observed_at=at)
-    assert Intake([ALPHA]).accept(record(ahead, "fills"), NOW) == (fill(), ["alpha"])
+    assert Intake([ALPHA]).accept(record(ahead, "paper-fills"), NOW) == (fill(), ["alpha"])
 
 
 def test_a_rejected_fill_raises_an_alert_unless_it_is_a_duplicate() -> None:
     intake = Intake([ALPHA])
-    assert accept(intake, record(fill(), "fills")) == ["alpha"]
+    assert accept(intake, record(fill(), "paper-fills")) == ["alpha"]
     cases = ((fill(), False), (fill("2"), True), (msgspec.structs.replace(fill(), book="stranger"), True))
     for again, is_alert in cases:
-        letter = intake.accept(record(again, "fills"), NOW)
+        letter = intake.accept(record(again, "paper-fills"), NOW)
         assert isinstance(letter, RecordRefused)
         assert (alert_about(letter, "alpha") is not None) == is_alert, letter.reason
     letter = intake.accept(record(b"?", "ticks"), NOW)

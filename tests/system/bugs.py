@@ -65,7 +65,7 @@ BUGS = {
         "executor",
         "streams.paper.executor",
         "fills=self._fills_end)",
-        "fills=bounds_of(self._kafka, [(FILLS, self._partition)])[FILLS, self._partition][1])",
+        "fills=bounds_of(self._kafka, [(PAPER_FILLS, self._partition)])[PAPER_FILLS, self._partition][1])",
     ),
     "places-before-logging": Bug(
         "venue",

@@ -140,7 +140,7 @@ class BookChecks:
                     yield "lost", f"the unreadable record {place} has no dead letter"
                 elif event is not None and (event.book or event.key) in keys and identity(event) not in places:
                     reason = letters.get(place, "")
-                    if topic != wire.FILLS and "clock jump" in self._plan.faults and "observed_at" in reason:
+                    if topic not in wire.FILL_TOPICS and "clock jump" in self._plan.faults and "observed_at" in reason:
                         continue
                     text = f"{type(event).__name__} at {place} is not in the journal of {name}. {reason}"
                     if read.offsets.get(topic, {}).get(str(message.partition()), 0) > cast("int", message.offset()):
@@ -160,7 +160,7 @@ class BookChecks:
     def orders(self) -> Missing:
         """Check that each order is answered, and that no answer is repeated or comes after the order's end."""
         orders = {order.id: order for order in self._topics.events(self.book, wire.ORDERS)}
-        fills = self._topics.events(self.book, wire.FILLS)
+        fills = self._topics.events(self.book, wire.FILLS if self.book.accounts else wire.PAPER_FILLS)
         if repeated := [id for id, count in Counter(each.id for each in fills).items() if count > 1]:
             raise ViolationError("duplicated", f"fills has {repeated[0]} twice")
         answered = {each.order for each in fills if isinstance(each, OrderAnswer)}
@@ -179,7 +179,7 @@ class BookChecks:
         paper.update_progress(processed("", paper.name, len(self.entries), 0, orders=len(self._derived[wire.ORDERS])))
         paper.advance()
         self._answers += map(encode, paper.release(NEVER - 1))
-        found = [message.value() for message, _ in self._topics.of(self.book, wire.FILLS)]
+        found = [message.value() for message, _ in self._topics.of(self.book, wire.PAPER_FILLS)]
         if strange := set(found).difference(self._answers):
             raise ViolationError("diverged", f"fills has {min(map(str, strange))}, which does not follow")
         if missing := set(self._answers).difference(found):

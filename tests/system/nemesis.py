@@ -21,7 +21,18 @@ AT_POINTS = 0.7
 DURATIONS_S = ((0.1, 3), (3, 15), (15, 45))
 """Shorter than every timeout; around a session's; around those of transactions and requests."""
 JUMPS_S = (2, 30, 3_600)
-ELECTED = ("ticks", "journal", "orders", "fills", "progress", "snapshots", "paper-accounts", "verdicts", "books")
+ELECTED = (
+    "ticks",
+    "journal",
+    "orders",
+    "fills",
+    "paper-fills",
+    "progress",
+    "snapshots",
+    "paper-accounts",
+    "verdicts",
+    "books",
+)
 MAX_MACHINES = 9
 
 

@@ -74,7 +74,7 @@ def plan_of(seed: int) -> Plan:
     kinds = rng.choice([["paper"], ["paper"], ["real"], ["real"], ["paper", "real"], ["paper", "other"]])
     partitions = [rng.randrange(2) for _ in kinds]
     books = tuple(_book(rng, kind, partition) for kind, partition in zip(kinds, partitions, strict=True))
-    topics = ["ticks", "journal", "orders", "fills", "progress", "snapshots", "dead-letters"]
+    topics = ["ticks", "journal", "orders", "fills", "paper-fills", "progress", "snapshots", "dead-letters"]
     archived = tuple(rng.sample(topics, 2)) if rng.random() < 0.4 else ()
     roles = [role for role in ROLES if role != "gateway" or any(book.asked for book in books)]
     everything = (*roles, *["archiver"] * bool(archived))

@@ -51,7 +51,7 @@ def test_each_bug_can_be_planted(name: str) -> None:
 def test_a_planted_bug_is_found_and_the_printed_command_shows_it(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--planted", "--bug", "repeats-fills", "--seeds", "100", "--workers", "1"]) == 0
     _, _, arguments = capsys.readouterr().out.splitlines()[1].partition(COMMAND)
-    assert main([*arguments.split(), "--show", "fills"]) == 1
+    assert main([*arguments.split(), "--show", "paper-fills"]) == 1
     trace = capsys.readouterr().out
     assert "book resumed" in trace
     assert "OrderAccepted" in trace

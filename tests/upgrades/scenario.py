@@ -31,7 +31,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested, ConsensusFail
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import TOPICS_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
@@ -137,7 +137,7 @@ class Upgrade(VenueSession):
 
     def events(self, kind: type[E], book: str = "") -> list[E]:
         """Return the records of a type on Kafka, repeated ones included."""
-        bounds = bounds_of(self.kafka, [place for place in PLACES if place[0] == TOPIC_OF[kind]], PATIENCE_S)
+        bounds = bounds_of(self.kafka, [place for place in PLACES if place[0] in TOPICS_OF[kind]], PATIENCE_S)
         messages = (each for place, (_, end) in bounds.items() if end for each in read_back(self.kafka, *place, 0))
         found = (read_own(message, Event) for message in messages)
         return [event for event in found if isinstance(event, kind) and book in ("", event.book)]

@@ -13,7 +13,7 @@ from quorum.connectors.lake.records import KafkaRecord, files_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import TOPICS_OF
 from quorum.schemas.wire import headers_of, key_of
 
 WRITTEN_MS = 1_704_200_000_000
@@ -27,11 +27,15 @@ def kafka_record(offset: int, event: Event) -> KafkaRecord:
 def write_lake(
     root: Path, events: Iterable[Event], journals: Mapping[str, Iterable[Event]] | None = None
 ) -> FolderStore:
-    """Write events to the raw layer, one partition per topic; `journals` maps books to their journal entries."""
+    """Write events to the raw layer, one partition per topic; `journals` maps books to their journal entries.
+
+    An executor's events go to its two topics in turn.
+    """
     store = FolderStore(root)
     topics: dict[str, list[Event]] = {}
-    for event in events:
-        topics.setdefault(TOPIC_OF[type(event)], []).append(event)
+    for n, event in enumerate(events):
+        names = TOPICS_OF[type(event)]
+        topics.setdefault(names[n % len(names)], []).append(event)
     for topic, found in topics.items():
         put(store, topic, [kafka_record(offset, event) for offset, event in enumerate(found)])
     entries = [

@@ -10,7 +10,14 @@ from itertools import islice
 from typing import Any
 
 import ray
-from ray.exceptions import NodeDiedError, ObjectLostError, OutOfMemoryError, RayError, WorkerCrashedError
+from ray.exceptions import (
+    AuthenticationError,
+    NodeDiedError,
+    ObjectLostError,
+    OutOfMemoryError,
+    RayError,
+    WorkerCrashedError,
+)
 
 from quorum.importpath import STANDARD_LIBRARY
 from quorum.replay.pool import Result, Task, safe_imports
@@ -30,8 +37,13 @@ class RayPool:
         try:
             with safe_imports(), chdir(STANDARD_LIBRARY):  # Ray puts our working directory on every worker's path
                 ray.init(address, logging_level=logging.ERROR, log_to_driver=False)
+        except AuthenticationError:
+            raise QuorumError(
+                f"--ray {address}: the cluster's token is missing or wrong; run `ray get-auth-token` on its head node, "
+                "and put the token in ~/.ray/auth_token or RAY_AUTH_TOKEN here"
+            ) from None
         except (OSError, ValueError, RuntimeError, RayError) as error:
-            raise QuorumError(f"--ray {address}: cannot connect ({error}); `ray start --head` starts one") from None
+            raise QuorumError(f"--ray {address}: cannot connect ({error}); see docs/experiments.md") from None
 
     def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
         """Yield each task's index and result as it ends; None if its process died every time. Raises QuorumError."""

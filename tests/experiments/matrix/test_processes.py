@@ -19,6 +19,7 @@ from quorum.experiments.matrix import worker
 from quorum.experiments.matrix.outputs import RESULTS
 from quorum.replay.pool import LocalPool
 from quorum.replay.sweep import Sources
+from quorum.schemas.errors import QuorumError
 from tests.cli.commands import ROOT, quorum
 from tests.patience import wait_for
 
@@ -47,6 +48,15 @@ def test_a_killed_experiment_leaves_no_workers_and_resumes_to_the_same_results(t
     assert 0 < int(re.findall(r"(\d+) replayed now", quorum(*command, out).out)[0]) < 75
     assert quorum(*command, tmp_path / "whole").code == 0
     assert (out / RESULTS).read_bytes() == (tmp_path / "whole" / RESULTS).read_bytes()
+
+
+def test_a_missing_ray_token_is_named() -> None:
+    from ray.exceptions import AuthenticationError  # noqa: PLC0415 - slow to import
+
+    from quorum.experiments.matrix.cluster import RayPool  # noqa: PLC0415
+
+    with patch("ray.init", side_effect=AuthenticationError("no")), pytest.raises(QuorumError, match="token is missing"):
+        RayPool("auto")
 
 
 def test_a_ray_cluster_that_loses_a_node_gives_the_results_of_one_process_in_a_strangers_folder(tmp_path: Path) -> None:

@@ -135,7 +135,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 
 .PHONY: clean
 clean: ## Remove what the other targets have built
-	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	rm -rf .venv-docs .venv-infra .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 

@@ -63,11 +63,14 @@ services:
       start_interval: 3s
     stop_grace_period: 30s
 
-  # This S3 server checks no credentials, so its port is not published.
+  # The key of this S3 server is no secret, and its other ports need none, so no port is published.
   store:
     image: chrislusf/seaweedfs:3.97@sha256:bb05d66d2963b1cc48073190781c3dd29e2c4c88a2ae2986bf58e38c86d89c6e
     restart: unless-stopped
-    command: [server, -s3, -dir=/data, -ip.bind=0.0.0.0, -master.volumeSizeLimitMB=1024]
+    command: [server, -s3, -dir=/data, -ip.bind=0.0.0.0, -master.volumeSizeLimitMB=1024, -volume.max=0]
+    environment: &key # the server accepts only the key that it is given here
+      AWS_ACCESS_KEY_ID: quorum
+      AWS_SECRET_ACCESS_KEY: not-a-secret
     expose: ["8333"]
     volumes: ["store:/data"]
     healthcheck:
@@ -78,7 +81,7 @@ services:
         - -c
         - >-
           wget -q --spider http://127.0.0.1:8333/healthz
-          && { wget -q --spider http://127.0.0.1:8333/quorum || echo 's3.bucket.create -name quorum' | weed shell; }
+          && { echo s3.bucket.list | weed shell | grep -qw quorum || echo 's3.bucket.create -name quorum' | weed shell; }
       interval: 10s
       timeout: 5s
       retries: 5
@@ -104,11 +107,9 @@ services:
     <<: *worker
     command: [worker, archiver, --lake, "s3://quorum/lake", --worker, archiver-1, --host, 0.0.0.0, --port, "9100"]
     environment:
-      <<: *environment
+      <<: [*environment, *key]
       AWS_ENDPOINT_URL_S3: http://store:8333
       AWS_REGION: us-east-1
-      AWS_ACCESS_KEY_ID: anyone # the store ignores credentials, but the client requires them
-      AWS_SECRET_ACCESS_KEY: anyone
     depends_on:
       kafka:
         condition: service_healthy

@@ -15,6 +15,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
+
 SLOW = {
     *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation", "system"),
     *("api/test_mcp.py", "api/test_openapi.py", "api/test_whatif.py"),
@@ -96,8 +98,30 @@ def shared_data() -> Callable[[str], Path]:
 
 
 @pytest.fixture(scope="session")
-def s3_server() -> Iterator[str]:
-    """Run an S3-compatible server in this process and yield its URL."""
+def seaweedfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Run SeaweedFS and yield its URL."""
+    with running_seaweedfs(tmp_path_factory.mktemp("seaweedfs")) as url:
+        yield url
+
+
+@pytest.fixture
+def s3_server(request: pytest.FixtureRequest) -> str:
+    """Return the URL of an S3-compatible server: moto, unless `on_servers` names another."""
+    url: str = request.getfixturevalue(getattr(request, "param", "moto"))
+    return url
+
+
+def on_servers(*names: str) -> pytest.MarkDecorator:
+    """Return the mark that runs a test on these S3 servers; by default on moto and on SeaweedFS."""
+    servers = {"moto": (), "seaweedfs": pytest.mark.slow}
+    return pytest.mark.parametrize(
+        "s3_server", [pytest.param(name, marks=servers[name]) for name in names or servers], indirect=True
+    )
+
+
+@pytest.fixture(scope="session")
+def moto() -> Iterator[str]:
+    """Run a double of AWS in this process and yield its URL."""
     from moto.server import ThreadedMotoServer  # noqa: PLC0415 - slow to import, and few tests need it
 
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
@@ -110,13 +134,18 @@ def s3_server() -> Iterator[str]:
 
 @pytest.fixture
 def s3_lake(s3_server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:
+    """Return a new lake on `s3_server`."""
+    return new_lake(s3_server, monkeypatch, tmp_path)
+
+
+def new_lake(s3_server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:
     """Return `s3://BUCKET/lake` in a new bucket, with the environment that boto3 and the cache need."""
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     variables = {
         "AWS_ENDPOINT_URL_S3": s3_server,
-        "AWS_ACCESS_KEY_ID": "test",
-        "AWS_SECRET_ACCESS_KEY": "not-a-secret",
+        "AWS_ACCESS_KEY_ID": KEY_ID,
+        "AWS_SECRET_ACCESS_KEY": SECRET,
         "AWS_REGION": "us-east-1",
         "AWS_DEFAULT_REGION": "us-east-1",
         "AWS_EC2_METADATA_DISABLED": "true",
@@ -135,17 +164,20 @@ def s3_client(url: str, **options: Any) -> Any:
     """Return a plain S3 client, for changes and checks that bypass the store."""
     from boto3.session import Session  # noqa: PLC0415 - as above
 
-    session = Session("test", "not-a-secret", region_name="us-east-1")
+    session = Session(KEY_ID, SECRET, region_name="us-east-1")
     return session.client("s3", endpoint_url=url, **options)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print how many tests were skipped for missing data or a missing browser, so that no one overlooks it."""
+    """Print how many tests were skipped for missing data or a missing program, so that no one overlooks it."""
     reports = terminalreporter.getreports("skipped")
     reasons = [report.longrepr[2] for report in reports if isinstance(report.longrepr, tuple)]
     if count := sum("no browser: " in reason for reason in reasons):
         terminalreporter.section("browser")
         terminalreporter.write_line(f"TESTS SKIPPED BECAUSE CHROMIUM IS NOT INSTALLED: {count}")
+    if count := sum(NO_SEAWEEDFS in reason for reason in reasons):
+        terminalreporter.section("seaweedfs")
+        terminalreporter.write_line(f"TESTS SKIPPED BECAUSE SEAWEEDFS IS NOT INSTALLED: {count}")
     missed = [reason for reason in reasons if MISSING_DATA in reason]
     if missed:
         terminalreporter.section("real data")

@@ -131,14 +131,18 @@ def setup(
 ) -> None:
     """Set a lake's encryption, Object Lock and bucket lifecycle.
 
+    Applies what the store supports, and says what it lacks. Fails if it lacks --lock or --kms-key.
+
     Example: quorum lake setup s3://bucket/lake --lock governance
     """
     from quorum.connectors.store.opening import apply_policy
-    from quorum.connectors.store.policy import Policy
+    from quorum.connectors.store.policy import NO_ENCRYPTION, Policy
 
     policy = Policy(encryption="aws:kms" if kms_key else "AES256", kms_key=kms_key, lock="" if lock == "none" else lock)
-    apply_policy(lake, policy)
-    sys.stdout.write(f"{lake}: set up ({policy.encryption}, lock {lock})\n")
+    lacks = apply_policy(lake, policy)
+    encryption = "none" if NO_ENCRYPTION in lacks else policy.encryption
+    sys.stdout.write(f"{lake}: set up (encryption {encryption}, lock {lock})\n")
+    sys.stdout.writelines(f"this store lacks {feature}\n" for feature in lacks)
 
 
 def restore(

@@ -32,7 +32,7 @@ class ArchiveFile(NamedTuple):
 
 def archive_files(store: Store) -> list[ArchiveFile]:
     """Return the Parquet files of an archive or a lake by kind, source and time. Raises ArchiveError for neither."""
-    root = LAKE if next(iter(store.list(LAKE)), None) else ""
+    root = LAKE if any(store.level(LAKE)) else ""
     found = [file for topic in sorted(set(TOPIC_FOLDERS.values())) for file in _topic_files(store, root, topic)]
     if not found:
         raise ArchiveError(f"{store.where}: contains no archive; create one with `quorum import` or `quorum backfill`")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorum.connectors.store.policy import POLICY_KEY, Policy, encoded_policy
+from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, POLICY_KEY, Policy, encoded_policy
 from quorum.connectors.store.protocol import S3_PREFIX, FolderStore, Store
 from quorum.schemas.errors import StoreError
 
@@ -18,23 +18,20 @@ def open_store(where: str) -> Store:
     return FolderStore(Path(where))
 
 
-def apply_policy(where: str, policy: Policy) -> None:
-    """Write a lake's policy and, for a bucket, its lifecycle rule. Checks first that a bucket has Object Lock if the
-    policy asks for it.
+def apply_policy(where: str, policy: Policy) -> list[str]:
+    """Write as much of a lake's policy as its store supports, and return a line for each feature that it lacks.
 
-    Other lifecycle rules of the bucket are kept. If StoreError is raised, `lake.json` is unchanged.
+    Raises StoreError if it lacks the policy's lock or KMS key; `lake.json` is unchanged then.
     """
     if policy.kms_key and policy.encryption != "aws:kms":
         raise StoreError(f"{where}: a KMS key needs the encryption aws:kms")
     if where.startswith(S3_PREFIX):
-        from quorum.connectors.store.s3 import S3Store  # noqa: PLC0415 - boto3 is slow to import, and a folder does not need it
+        from quorum.connectors.store.setup import BucketSetup  # noqa: PLC0415 - as above
 
-        bucket = S3Store(where, policy)
-        if policy.lock:
-            bucket.require_object_lock()
-        bucket.set_lifecycle(policy.tier_after_days)
-        bucket.put(POLICY_KEY, encoded_policy(policy))
-        return
+        return BucketSetup(where, policy).apply()
     if policy.lock:
         raise StoreError(f"{where}: folders have no Object Lock; leave out --lock, or use a bucket")
+    if policy.encryption == "aws:kms":
+        raise StoreError(f"{where}: folders are not encrypted; leave out --kms-key, or use a bucket")
     open_store(where).put(POLICY_KEY, encoded_policy(policy))
+    return [NO_ENCRYPTION, NO_TIERING]

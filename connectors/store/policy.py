@@ -18,14 +18,16 @@ SEVEN_YEARS_DAYS = 2557
 RETAINED = ("proposals", "risk-decisions", "signals", "verdicts", "orders", "fills", "paper-fills", "journal")
 """Topics whose objects Object Lock retains by default."""
 TIER_AFTER_DAYS = 30
+NO_ENCRYPTION = "encryption: objects are stored as they are, so encrypt the disks"
+NO_TIERING = "Intelligent-Tiering: old objects do not move to cheaper storage"
 
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Content of `lake.json`."""
 
     v: Literal[1] = 1
-    encryption: Literal["AES256", "aws:kms"] = "AES256"
-    """Server-side encryption that S3 applies to every object."""
+    encryption: Literal["", "AES256", "aws:kms"] = "AES256"
+    """Server-side encryption that S3 applies to every object; empty if the service has none."""
     kms_key: str = ""
     """Id or ARN of the KMS key; empty with `aws:kms` selects the account's default key for S3."""
     lock: Literal["", "governance", "compliance"] = ""

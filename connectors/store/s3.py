@@ -14,7 +14,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from hashlib import sha256
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from boto3 import __version__ as boto_version
@@ -58,6 +58,7 @@ _WHAT_TO_DO = {
     "PermanentRedirect": "the bucket is in another region; set AWS_REGION",
     "301": "the bucket is in another region; set AWS_REGION",
     "AuthorizationHeaderMalformed": "the bucket is in another region; set AWS_REGION",
+    "NotImplemented": "the service lacks a feature; `quorum lake setup` finds out what it supports",
     "SlowDown": "too many requests; try again later",
     "503": "the service is not available; try again later",
     "ServiceUnavailable": "the service is not available; try again later",
@@ -90,8 +91,6 @@ _CUT = (
 _CUT_REFUSAL = (URLLib3ProtocolError, URLLib3ReadTimeoutError)
 """Errors that botocore lets through if the body of an error response is interrupted."""
 Answer = TypeVar("Answer")
-Rules: TypeAlias = list[dict[str, Any]]
-"""Rules of a bucket's lifecycle."""
 
 
 class _BodyCutError(Exception):
@@ -150,7 +149,7 @@ class S3Store:
             try:
                 self._client.put_object(**self._object(key, data), IfNoneMatch="*")
             except failures.ClientError as error:
-                if _code(error) not in _EXISTS | _CONFLICT:
+                if code_of(error) not in _EXISTS | _CONFLICT:
                     raise
                 retries.append(error.response["ResponseMetadata"].get("RetryAttempts", 0))
                 return False
@@ -165,8 +164,8 @@ class S3Store:
 
     def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
         options = {"StartAfter": self._prefix + after} if after else {}
-        for page in self._pages(prefix, options):
-            yield from map(self._listed, page.get("Contents", ()))
+        found = (self._listed(item) for page in self._pages(prefix, options) for item in page.get("Contents", ()))
+        yield from sorted(found, key=lambda each: each.key.encode())  # SeaweedFS lists `a/b` before `a-`
 
     def folders(self, prefix: str) -> Names:
         return self.level(prefix)[0]
@@ -193,54 +192,6 @@ class S3Store:
             return None
         return b64decode(found).hex()
 
-    def require_object_lock(self) -> None:
-        """Raise StoreError unless the bucket supports Object Lock."""
-        try:
-            response = self._client.get_object_lock_configuration(Bucket=self.bucket)
-            enabled = response.get("ObjectLockConfiguration", {}).get("ObjectLockEnabled") == "Enabled"
-        except failures.ClientError as error:
-            if _code(error) not in {"ObjectLockConfigurationNotFoundError", "NotImplemented", "InvalidRequest"}:
-                raise self._refused("", error) from None
-            enabled = False
-        except failures.BotoCoreError as error:
-            raise self._refused("", error) from None
-        if not enabled:
-            raise StoreError(
-                f"{self.where}: the bucket has no Object Lock; enable it for the bucket, or leave out --lock"
-            )
-
-    def set_lifecycle(self, tier_after_days: int) -> None:
-        """Set the bucket's lifecycle rule that moves this prefix to Intelligent-Tiering; 0 days removes it."""
-        name = f"quorum:{self._prefix}"
-        rules = [rule for rule in self._lifecycle() if rule.get("ID") != name]
-        if tier_after_days:
-            rules.append({
-                "ID": name,
-                "Filter": {"Prefix": self._prefix},
-                "Status": "Enabled",
-                "Transitions": [{"Days": tier_after_days, "StorageClass": "INTELLIGENT_TIERING"}],
-            })  # fmt: skip
-        self._call("", lambda: self._write_lifecycle(rules))
-
-    def _lifecycle(self) -> Rules:
-        def attempt() -> Rules:
-            try:
-                rules = self._client.get_bucket_lifecycle_configuration(Bucket=self.bucket)["Rules"]
-            except failures.ClientError as error:
-                if _code(error) != "NoSuchLifecycleConfiguration":
-                    raise
-                return []
-            return list(rules)
-
-        return self._call("", attempt)
-
-    def _write_lifecycle(self, rules: Rules) -> None:
-        if rules:
-            configuration = {"Rules": rules}
-            self._client.put_bucket_lifecycle_configuration(Bucket=self.bucket, LifecycleConfiguration=configuration)
-        else:
-            self._client.delete_bucket_lifecycle(Bucket=self.bucket)
-
     def _key(self, key: str) -> str:
         return self._prefix + checked(self.where, key)
 
@@ -266,8 +217,9 @@ class S3Store:
             "Body": data,
             "ChecksumAlgorithm": "SHA256",
             "ChecksumSHA256": b64encode(sha256(data).digest()).decode(),
-            "ServerSideEncryption": policy.encryption,
         }
+        if policy.encryption:
+            request["ServerSideEncryption"] = policy.encryption
         if policy.kms_key:
             request["SSEKMSKeyId"] = policy.kms_key
         if days := policy.retained_days(key):
@@ -283,11 +235,11 @@ class S3Store:
             try:
                 body = self._client.get_object(Bucket=self.bucket, Key=name, **more)["Body"]
             except failures.ClientError as error:
-                if _code(error) in _ABSENT:
+                if code_of(error) in _ABSENT:
                     return None
-                if _code(error) in _PAST_END:
+                if code_of(error) in _PAST_END:
                     return b""
-                if _code(error) in _EXISTS:
+                if code_of(error) in _EXISTS:
                     message = "was overwritten while it was read; run this again"
                     raise StoreError(f"{self.where}/{key}: {message}") from None
                 raise
@@ -327,7 +279,8 @@ def _endpoint(url: str) -> str:
     return f"{parts.scheme}://{parts.hostname}{f':{parts.port}' if parts.port else ''}"
 
 
-def _code(error: failures.ClientError) -> str:
+def code_of(error: failures.ClientError) -> str:
+    """Return the service's name for an error."""
     return str(error.response.get("Error", {}).get("Code", ""))
 
 
@@ -335,8 +288,8 @@ def _reason(error: Exception, endpoint: str) -> str:
     """Return what went wrong and what to do about it. Only the service's own message is quoted, truncated."""
     if isinstance(error, failures.ClientError):
         message = " ".join(str(error.response.get("Error", {}).get("Message", "")).split())
-        refused = f"refused by the service: {_code(error)} {message[:200]}".rstrip(" .")
-        return _WHAT_TO_DO.get(_code(error), refused)
+        refused = f"refused by the service: {code_of(error)} {message[:200]}".rstrip(" .")
+        return _WHAT_TO_DO.get(code_of(error), refused)
     for kinds, sentence in _FAILED:
         if isinstance(error, kinds):
             return sentence.format(endpoint=endpoint)

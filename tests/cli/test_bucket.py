@@ -11,6 +11,7 @@ import pytest
 from quorum.connectors.store.policy import Policy
 from quorum.connectors.store.s3 import S3Store
 from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.conftest import on_servers
 
 DAY = ("--to", "2024-01-02")
 
@@ -29,6 +30,7 @@ def sha256_of(run: Path) -> str:
     return str(json.loads((run / "summary.json").read_bytes())["log_sha256"])
 
 
+@on_servers()
 def test_replay_and_audit_from_a_bucket_match_those_from_a_folder(archive: str, tmp_path: Path) -> None:
     book = tmp_path / "bucket.yaml"
     text = (EXAMPLES / "btc.yaml").read_text(encoding="utf-8").replace("archive: archive", f"archive: {archive}")

@@ -19,6 +19,7 @@ from quorum.connectors.query import database
 from quorum.connectors.query.worked import WORKED
 from quorum.connectors.store.opening import open_store
 from tests.cli.commands import SESSION, quorum, refusal
+from tests.conftest import on_servers
 from tests.connectors.processed.lakes import write_lake
 from tests.connectors.processed.test_build import EVENTS, contents
 
@@ -113,6 +114,7 @@ def test_lake_build_makes_processed_bars_that_sql_can_read(tmp_path: Path) -> No
     assert "contains no ticks" in refusal("lake", "build", tmp_path / "none")
 
 
+@on_servers()
 def test_a_lake_in_s3_gives_the_same_results_as_a_folder(s3_lake: str, tmp_path: Path) -> None:
     folder = write_lake(tmp_path / "lake", EVENTS)
     bucket = open_store(s3_lake)

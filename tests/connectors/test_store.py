@@ -10,22 +10,26 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from botocore.exceptions import ClientError
 
 from quorum.connectors.store import s3
 from quorum.connectors.store.opening import apply_policy, open_store
-from quorum.connectors.store.policy import Policy, load_policy
+from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, Policy, load_policy
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.connectors.store.s3 import S3Store
+from quorum.connectors.store.setup import NO_CONDITIONS, NO_DIGESTS, BucketSetup
 from quorum.schemas.errors import StoreError
-from tests.conftest import s3_client
+from tests.conftest import new_lake, on_servers, s3_client
 from tests.faultproxy import Fault, FaultProxy
 from tests.system.store import MemoryStore
 
 DATA = bytes(range(256)) * 400
 
 
-@pytest.fixture(params=["folder", "bucket", "simulated"])
-def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
+@pytest.fixture(params=["folder", "bucket", pytest.param("seaweedfs", marks=pytest.mark.slow), "simulated"])
+def store(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
+    if request.param == "seaweedfs":
+        return open_store(new_lake(request.getfixturevalue("seaweedfs"), monkeypatch, tmp_path))
     if request.param == "simulated":
         return MemoryStore({})
     return open_store(str(tmp_path / "lake") if request.param == "folder" else request.getfixturevalue("s3_lake"))
@@ -127,6 +131,7 @@ def test_rejects_an_invalid_key(store: Store, key: str) -> None:
 
 
 @pytest.mark.slow
+@on_servers()
 def test_a_bucket_listing_of_several_pages_is_complete(s3_lake: str) -> None:
     store = open_store(s3_lake)
     with ThreadPoolExecutor(8) as pool:
@@ -135,6 +140,7 @@ def test_a_bucket_listing_of_several_pages_is_complete(s3_lake: str) -> None:
     assert store.folders("a/") == [f"{n:04}" for n in range(1050)]
 
 
+@on_servers()
 def test_two_prefixes_of_a_bucket_are_separate_stores(s3_lake: str) -> None:
     one, other = open_store(s3_lake), open_store(f"{s3_lake}-2/")
     one.put("a", b"1")
@@ -166,6 +172,7 @@ def test_objects_are_stored_encrypted_and_with_their_digest(s3_lake: str, s3_ser
     assert store.sha256("foreign", foreign.tag) is None
 
 
+@on_servers()
 def test_reading_an_overwritten_object_by_its_old_tag_fails(s3_lake: str) -> None:
     store = S3Store(s3_lake)
     store.put("a", b"old")
@@ -188,6 +195,51 @@ def test_apply_policy_saves_the_policy_in_the_lake(s3_lake: str, tmp_path: Path)
     for where in (s3_lake, str(tmp_path / "lake")):
         apply_policy(where, policy)
         assert load_policy(open_store(where)) == policy
+
+
+@on_servers("seaweedfs")
+def test_setup_applies_what_seaweedfs_has_and_names_what_it_lacks(
+    s3_lake: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.001)
+    assert apply_policy(s3_lake, Policy()) == [NO_DIGESTS, NO_TIERING]
+    with pytest.raises(StoreError, match="leave out --kms-key"):
+        apply_policy(s3_lake, Policy(encryption="aws:kms", kms_key="key-1"))
+    assert load_policy(open_store(s3_lake)) == Policy(tier_after_days=0)
+    assert [each.key for each in open_store(s3_lake).list("")] == ["lake.json"]
+
+
+@pytest.mark.parametrize(
+    ("argument", "code", "lacks", "left"),
+    [
+        ("ServerSideEncryption", "NotImplemented", NO_ENCRYPTION, Policy(encryption="")),
+        ("ServerSideEncryption", "", NO_ENCRYPTION, Policy(encryption="")),
+        ("IfNoneMatch", "", NO_CONDITIONS, Policy()),
+        ("LifecycleConfiguration", "InvalidStorageClass", NO_TIERING, Policy(tier_after_days=0)),
+        ("LifecycleConfiguration", "AccessDenied", None, None),
+    ],
+)
+def test_setup_names_a_feature_that_is_refused_or_ignored(
+    s3_lake: str, argument: str, code: str, lacks: str | None, left: Policy | None
+) -> None:
+    def without_feature(params: dict[str, object], **_: object) -> None:
+        if params.pop(argument, None) and code:
+            raise ClientError({"Error": {"Code": code}}, "any")
+
+    bucket = BucketSetup(s3_lake, Policy())
+    bucket._client.meta.events.register("provide-client-params.s3", without_feature)
+    if lacks is None:
+        with pytest.raises(StoreError, match="access is denied"):
+            bucket.apply()
+        assert bucket.get("lake.json") is None
+    else:
+        assert (bucket.apply(), load_policy(bucket)) == ([lacks], left)
+
+
+def test_a_folder_claims_no_encryption(tmp_path: Path) -> None:
+    assert NO_ENCRYPTION in apply_policy(str(tmp_path), Policy())
+    with pytest.raises(StoreError, match="leave out --kms-key"):
+        apply_policy(str(tmp_path), Policy(encryption="aws:kms", kms_key="key-1"))
 
 
 def test_rejects_an_invalid_policy_file(store: Store) -> None:
@@ -218,6 +270,7 @@ def test_objects_are_encrypted_with_the_kms_key_of_the_policy(s3_lake: str, s3_s
     assert (response["ServerSideEncryption"], response["SSEKMSKeyId"]) == ("aws:kms", "key-1")
 
 
+@on_servers()
 def test_a_lock_policy_requires_a_bucket_with_object_lock(s3_lake: str, tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="no Object Lock"):
         apply_policy(s3_lake, Policy(lock="governance"))
@@ -226,6 +279,7 @@ def test_a_lock_policy_requires_a_bucket_with_object_lock(s3_lake: str, tmp_path
         apply_policy(str(tmp_path / "lake"), Policy(lock="governance"))
 
 
+@on_servers()
 def test_only_objects_under_retention_are_locked(s3_lake: str, s3_server: str) -> None:
     client = s3_client(s3_server)
     client.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
@@ -246,6 +300,7 @@ def test_only_objects_under_retention_are_locked(s3_lake: str, s3_server: str) -
 # -- errors -----------------------------------------------------------------------------------------------------------
 
 
+@on_servers()
 def test_a_missing_bucket_is_named_in_the_error(s3_lake: str) -> None:
     store = open_store("s3://no-such-bucket-here/lake")
     for call in (lambda: store.get("a"), lambda: list(store.list("")), lambda: store.level("")):

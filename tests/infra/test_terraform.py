@@ -49,19 +49,19 @@ def module(tool: Tool, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def state(tool: Tool, module: Path, s3_server: str) -> Iterator[dict[str, Any]]:
+def state(tool: Tool, module: Path, moto: str) -> Iterator[dict[str, Any]]:
     """Apply the module to moto, and yield the attributes of each resource by its address."""
     with pytest.MonkeyPatch.context() as patch:
         for name in [name for name in os.environ if name.startswith("AWS_")]:
             patch.delenv(name)
         keys = {"ACCESS_KEY_ID": "test", "SECRET_ACCESS_KEY": "test", "DEFAULT_REGION": "eu-west-1"}
-        for name, value in {"ENDPOINT_URL": s3_server, **keys}.items():
+        for name, value in {"ENDPOINT_URL": moto, **keys}.items():
             patch.setenv(f"AWS_{name}", value)
         (module / "moto_override.tf").write_text(FOR_MOTO)
         options = ("-auto-approve", "-no-color", "-parallelism=30", "-var-file=tests/terraform.tfvars")
         targets = (f"-target={each}" for each in APPLIED)
         # S3 Control puts the account's number before the host name, which only a proxy can ignore.
-        tool("terraform", f"-chdir={module}", "apply", *options, *targets, HTTP_PROXY=s3_server)
+        tool("terraform", f"-chdir={module}", "apply", *options, *targets, HTTP_PROXY=moto)
         yield {
             ".".join([each["type"], each["name"], str(one.get("index_key", ""))]).rstrip("."): one["attributes"]
             for each in json.loads((module / "terraform.tfstate").read_bytes())["resources"]

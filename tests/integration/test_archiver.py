@@ -22,6 +22,7 @@ from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL, unpack
 from quorum.streams.lake.restore import restore
+from tests.conftest import on_servers
 from tests.faultproxy import Fault, FaultProxy
 from tests.integration.kills import kill_at_random
 from tests.integration.lakes import (
@@ -52,6 +53,7 @@ def test_archives_every_record_unchanged(kafka: Kafka, tmp_path: Path) -> None:
     assert assert_same(kafka, str(tmp_path)) > 2_500
 
 
+@on_servers()
 def test_killed_archivers_leave_no_gaps_or_duplicates(
     kafka: Kafka, tmp_path: Path, s3_lake: str, s3_server: str
 ) -> None:
@@ -61,6 +63,7 @@ def test_killed_archivers_leave_no_gaps_or_duplicates(
     assert killed.moments.total() == 4
 
 
+@on_servers()
 def test_restores_deleted_topics_identically_from_the_lake(kafka: Kafka, s3_lake: str) -> None:
     publisher = TextPublisher(kafka, Random(2))
     for topic in ("ticks", "journal", "snapshots"):

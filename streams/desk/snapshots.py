@@ -5,6 +5,7 @@ It is logged and counted. Recovery then starts from an older state and takes lon
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Mapping
 from logging import getLogger
 from typing import Protocol
@@ -24,6 +25,8 @@ DELIVERY_TIMEOUT_MS = 20_000
 FLUSH_TIMEOUT_S = 5.0
 MAX_OFFSET_DIGITS = 18
 log = getLogger("quorum.snapshots")
+_DECODING = threading.Lock()
+"""msgspec 0.22 crashes the process if a thread decodes a type that another thread is still preparing."""
 
 
 class Restorable(Protocol):
@@ -54,7 +57,9 @@ def restore(
             if key is None or (before is not None and not 0 <= at <= before):
                 continue
             saved = read_own(message, StateSaved)
-            if saved is not None and books[key].restore(saved):
+            with _DECODING:
+                is_restored = saved is not None and books[key].restore(saved)
+            if is_restored:
                 starts[key] = max(0, at)
                 del pending[key.encode()]
             else:

@@ -10,16 +10,19 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from confluent_kafka import Producer
 
 from quorum.api.mcp.hosting import Login
 from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.texts import TweetPosted
-from quorum.streams.kafka.publisher import Publisher
+from quorum.schemas.topics import TOPICS_OF
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import key_of
 from tests.agents.builders import make_book
 from tests.api.assistant import connected, in_process
 from tests.api.serving import Server, serving
@@ -49,9 +52,11 @@ def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 
 
 def publish(kafka: Kafka, kind: type[Event], key: str, **fields: Any) -> None:
-    now, publisher = time.time_ns(), Publisher(kafka)
-    publisher.send(kind(id=secrets.token_hex(8), key=key, occurred_at=now, observed_at=now, **fields))
-    publisher.confirm()
+    """Write an event; an executor's as the paper executor does."""
+    now, producer = time.time_ns(), Producer(kafka.producer())
+    event = kind(id=secrets.token_hex(8), key=key, occurred_at=now, observed_at=now, **fields)
+    producer.produce(kafka.name(TOPICS_OF[kind][-1]), encode(event), key_of(event))
+    assert producer.flush(PATIENCE_S) == 0
 
 
 def at_venue(kafka: Kafka) -> list[OrderRequested]:

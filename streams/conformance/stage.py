@@ -117,7 +117,6 @@ class KafkaStage(Stage):
         self._producer = Producer(kafka.producer())
         self._consumer = Consumer(kafka.consumer("conformance"))
         self._topics = {kafka.name(topic): topic for topic in FILL_TOPICS}
-        """Both are read, so that an answer on the wrong one is reported."""
 
     def __enter__(self) -> Self:
         """Start the book with its first journal entry and the desk's answer, and read the fills from the beginning."""

@@ -201,8 +201,6 @@ class Intake:
             self._names.add(name)
         elif name not in self._names:
             raise RefusedError(kind, "book", f"there is no book {name}", event.id)
-        if record.topic == FILLS and name in self._on_paper:
-            raise RefusedError(kind, "book", f"{name} has no `accounts`, so it reads only {PAPER_FILLS}", event.id)
         if record.topic == PAPER_FILLS and name not in self._on_paper:
             raise RefusedError(kind, "book", f"{name} does not trade on paper, so it reads only {FILLS}", event.id)
         return name

@@ -52,7 +52,7 @@ ORDERS = "orders"
 FILLS = "fills"
 PAPER_FILLS = "paper-fills"
 FILL_TOPICS = (FILLS, PAPER_FILLS)
-"""A book with `accounts` takes its executor's events only from the first, any other book only from the second."""
+"""A book with `accounts` takes its executor's events only from the first, any other book from both."""
 EXECUTORS = "executors"
 PROGRESS = "progress"
 BOOKS = "books"

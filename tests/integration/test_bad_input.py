@@ -160,10 +160,6 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
             bad += [(topic, encode(event), "is a duplicate")] * 2
         late = good(OrderFilled, dict(GOOD)[OrderFilled], "late-fill", age_s=2000)
         session.send_unchanged(late)
-        real = encode(good(OrderFilled, dict(GOOD)[OrderFilled], "real-fill"))
-        session.send("fills", real)
-        session.flush()
-        bad.append(("fills", real, "reads only paper-fills"))
         letters = wait_for_letters(session, len(bad))
         session.wait_until_processed(book)
         done = export(kafka, book.name, tmp_path / "run")

@@ -182,7 +182,7 @@ def test_the_same_id_on_another_topic_is_no_duplicate() -> None:
 
 
 @pytest.mark.parametrize("kind", next(topic.events for topic in TOPICS if topic.name == "fills"))
-def test_each_book_takes_answers_only_from_the_topic_of_its_kind_of_money(kind: type[Event]) -> None:
+def test_only_a_paper_book_takes_paper_fills(kind: type[Event]) -> None:
     intake = Intake([])
     intake.set_books([ALPHA, with_account(BETA), with_account(BETA, "own", kind="own", exchange="")], begun=["new"])
     taken = []
@@ -192,7 +192,7 @@ def test_each_book_takes_answers_only_from_the_topic_of_its_kind_of_money(kind: 
             assert reason_class(found) == "wrong_topic"
         else:
             taken.append((topic, *found))
-    assert taken == [("paper-fills", "alpha"), ("fills", "beta"), ("fills", "own"), ("fills", "new")]
+    assert taken == [("paper-fills", "alpha"), ("fills", "alpha"), ("fills", "beta"), ("fills", "own"), ("fills", "new")]
 
 
 def test_a_paper_fill_cannot_claim_the_id_of_a_real_one() -> None:

@@ -24,8 +24,8 @@ from quorum.cli.live import books as running
 from quorum.cli.output import guard_output
 from quorum.cli.replay import calibration, compare, dataset, demo, record, replay, sweep, whatif, why
 from quorum.cli.venue import venue
+from quorum.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import KafkaError, QuorumError
-from quorum.streams.crashes import CRASHED, CRASHES, watch_threads
 
 EXIT_CODES = """
 

@@ -11,7 +11,7 @@ from logging import getLogger
 from types import FrameType
 from typing import NoReturn
 
-from quorum.streams.crashes import CRASHED
+from quorum.crashes import CRASHED
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 END_S = 20.0

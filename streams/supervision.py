@@ -10,8 +10,8 @@ from typing import Protocol
 
 from confluent_kafka import KafkaException
 
+from quorum.crashes import note_crash
 from quorum.schemas.errors import QuorumError
-from quorum.streams.crashes import note_crash
 from quorum.streams.kafka.denials import explain_failure
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health

@@ -360,9 +360,8 @@ class Watcher:
 
     def _read_journal_ends(self) -> None:
         """Read the newest record of each journal partition that has grown. Other journal records are not read."""
-        bounds = bounds_of(self._kafka, [(JOURNAL, n) for n in self._journal_read])
         starts = {}
-        for (topic, n), (low, high) in bounds.items():
+        for (topic, n), (low, high) in bounds_of(self._kafka, [(JOURNAL, n) for n in self._journal_read]).items():
             if high > self._journal_read[n]:
                 starts[topic, n] = max(low, high - JOURNAL_NEWEST)
                 self._journal_read[n] = high

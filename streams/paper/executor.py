@@ -251,8 +251,9 @@ class PaperExecutor:
 
     def _halt(self, book: PaperBook, cause: str, text: str, advice: str) -> None:
         """Report a difference. It is no alert, because this user may write to no topic that real books share."""
-        fields = {"book": book.name, "at": self._clock(), "about": "order", "text": text, "advice": advice}
-        self._write(PAPER_FILLS, [derived_event(DifferenceFound, cause, f"{book.name}/executor", 0, **fields)])
+        author, fields = f"{book.name}/executor", {"about": "order", "text": text, "advice": advice}
+        found = derived_event(DifferenceFound, cause, author, 0, book=book.name, at=self._clock(), **fields)
+        self._write(PAPER_FILLS, [found])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
         """Yield the orders that the journal leads to, from at or before the first entry not yet processed."""

@@ -13,8 +13,8 @@ import pytest
 from confluent_kafka import Producer
 from faust.transport.consumer import Consumer
 
+from quorum.crashes import CRASHED
 from quorum.schemas.errors import KafkaError
-from quorum.streams.crashes import CRASHED
 from quorum.streams.desk import app as application
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL

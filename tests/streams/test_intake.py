@@ -192,7 +192,13 @@ def test_only_a_paper_book_takes_paper_fills(kind: type[Event]) -> None:
             assert reason_class(found) == "wrong_topic"
         else:
             taken.append((topic, *found))
-    assert taken == [("paper-fills", "alpha"), ("fills", "alpha"), ("fills", "beta"), ("fills", "own"), ("fills", "new")]
+    assert taken == [
+        ("paper-fills", "alpha"),
+        ("fills", "alpha"),
+        ("fills", "beta"),
+        ("fills", "own"),
+        ("fills", "new"),
+    ]
 
 
 def test_a_paper_fill_cannot_claim_the_id_of_a_real_one() -> None:

@@ -10,8 +10,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from quorum import crashes
 from quorum.schemas.errors import KafkaError
-from quorum.streams import crashes
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.live import Worker

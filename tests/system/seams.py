@@ -22,7 +22,7 @@ from typing import Any
 import confluent_kafka
 from confluent_kafka import admin
 
-from quorum.streams.crashes import note_crash
+from quorum.crashes import note_crash
 from quorum.streams.shutdown import end_process
 from tests.system import threads
 from tests.system.kafka.broker import Broker

@@ -230,9 +230,8 @@ class Breakers(Board):
         text = f"{event.key}: {event.text}. {event.advice}"
         if event.halts:
             return self._halt(event, "invariant", f"{text} Nothing is opened until an operator resumes the book.")
-        is_at_risk = (
-            event.about == "market" and event.key in self.index_of and self._orders.most(self.index_of[event.key])
-        )
+        k = self.index_of.get(event.key)
+        is_at_risk = event.about != "balance" and k is not None and self._orders.most(k)
         return [self.emit(AlertRaised, event, event.key, severity="critical" if is_at_risk else "warning", text=text)]
 
     def on_other_holding_changed(self, event: OtherHoldingChanged) -> list[Event]:

@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
+from msgspec.structs import replace
+
 from quorum.agents.executor.ledger import margined_cost, report, write
 from quorum.agents.executor.markets import trouble
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
@@ -78,7 +80,9 @@ def _compare(state: State, holdings: Holdings) -> None:
             line.failing_since = 0
         found += trouble(state, line)
         if line.is_listed:
-            found += [*_forgotten(line), *_stuck(state, line), *_position(state, line)]
+            works = line.is_reachable and line.market.status == "trading"  # if not, stuck orders are no surprise
+            found += [replace(each, halts=works) for each in _stuck(state, line)]
+            found += [*_forgotten(line), *_position(state, line)]
     is_halted = any(each.halts for each in found)
     balance = None if is_halted else _comparable_balance(state, holdings)
     drift = None if balance is None else _drift(state, balance)
@@ -203,10 +207,8 @@ def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:
 def _drift(state: State, balance: Decimal) -> Difference | None:
     if state.balance is None:
         return None
-    expected, market = (
-        state.balance + margined_cost(state),
-        next(line.market for line in state.lines.values() if line.is_listed),
-    )
+    expected = state.balance + margined_cost(state)
+    market = next(line.market for line in state.lines.values() if line.is_listed)
     size = max(abs(expected), *(abs(line.cost) for line in state.lines.values()))
     if abs(balance - expected) <= size * BALANCE_TOLERANCE:
         return None

@@ -144,6 +144,8 @@ def test_trouble_stays_with_its_instrument_which_can_be_written_off(kind: str, t
         case.restart()
     case.run(16 * 60 if trouble == "suspended" else 300, 5)
     assert [(alert.key, alert.severity) for alert in case.written(AlertRaised)] == [(ETH, "critical")]
+    case.want("flat", ETH)
+    case.run(200, 5)
     case.want("flat", BTC)
     case.run(5)
     case.buy(BTC)

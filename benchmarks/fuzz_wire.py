@@ -63,11 +63,12 @@ PACKINGS: dict[str, Packing] = {
 """Ways to pack a batch. The broker refuses some; it stores others that not every client can unpack."""
 
 
-def batch_of(records: Sequence[Raw], packing: Packing) -> bytes:
-    """Return a record batch of format 2."""
+def batch_of(records: Sequence[Raw], packing: Packing, producer: int | None = None) -> bytes:
+    """Return a record batch of format 2. With a producer's id, it has the highest epoch, which fences that one."""
     first, newest = records[0].timestamp_ms, max(each.timestamp_ms for each in records)
     body = packing.compress(b"".join(_record(each, n, first) for n, each in enumerate(records)))
-    checked = struct.pack(">hiqqqhii", packing.attributes, len(records) - 1, first, newest, -1, -1, -1, len(records))
+    sender = (-1, -1, -1) if producer is None else (producer, 2**15 - 1, 0)
+    checked = struct.pack(">hiqqqhii", packing.attributes, len(records) - 1, first, newest, *sender, len(records))
     return struct.pack(">qiibI", 0, len(checked + body) + 9, -1, 2, calc_crc32c(checked + body)) + checked + body
 
 
@@ -102,9 +103,11 @@ class RawProducer:
         self._answers.close()
         self._socket.close()
 
-    def send(self, topic: str, partition: int, records: Sequence[Raw], packing: str = "plain") -> bool:
+    def send(
+        self, topic: str, partition: int, records: Sequence[Raw], packing: str = "plain", producer: int | None = None
+    ) -> bool:
         """Send one batch, and return whether the broker has stored it."""
-        name, batch = topic.encode(), batch_of(records, PACKINGS[packing])
+        name, batch = topic.encode(), batch_of(records, PACKINGS[packing], producer)
         request = struct.pack(">hhihhhiih", _PRODUCE, _VERSION, 0, -1, -1, 1, 30_000, 1, len(name)) + name
         request += struct.pack(">iii", 1, partition, len(batch)) + batch
         self._socket.sendall(struct.pack(">i", len(request)) + request)

@@ -14,11 +14,11 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import RefusedError
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import OrderRequested, PositionAdjusted
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
+from quorum.schemas.fields import EARLIEST_NS, LATEST_NS, MIN_SIZE
 from quorum.schemas.values import Fault, Test, read_tests, record_test
 
 __all__ = ["EARLIEST_NS", "LATEST_NS", "MAX_CLOCK_SKEW_NS", "MAX_PROMPT_BYTES", "check", "check_read"]
@@ -128,6 +128,11 @@ def _order_fault(event: OrderRequested) -> Fault | None:
     return None
 
 
+def _adjustment_fault(event: PositionAdjusted) -> Fault | None:
+    is_too_small = 0 < abs(event.quantity) < MIN_SIZE
+    return Fault("quantity", f"{event.quantity} is less than any order could close") if is_too_small else None
+
+
 _RULES: dict[type[Event], tuple[Test, ...]] = {
     QuoteTicked: (_quote_fault,),
     BarClosed: (_bar_fault,),
@@ -135,4 +140,5 @@ _RULES: dict[type[Event], tuple[Test, ...]] = {
     NewsPublished: (_news_fault,),
     VerdictRequested: (_request_fault,),
     OrderRequested: (_order_fault,),
+    PositionAdjusted: (_adjustment_fault,),
 }

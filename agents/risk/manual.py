@@ -34,6 +34,11 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 
 MAX_AGE_S = 60
 """Maximum time between a request, by its sender's clock, and its journal entry."""
+TOO_OLD = f"the request is over {MAX_AGE_S} s off the book's time; check the sender's clock and send it again"
+
+
+def _is_old(command: Command) -> bool:
+    return abs(command.observed_at - command.occurred_at) > MAX_AGE_S * NS_PER_S
 
 
 class ManualTrade(NamedTuple):
@@ -117,8 +122,8 @@ class Manual(Agent[ManualState]):
             return "the book accepts no manual trades; set `risk.manual_trades: true`"
         if k is None:
             return f"the book does not trade {event.instrument}; it trades {', '.join(self.index_of)}"
-        if abs(event.observed_at - event.occurred_at) > MAX_AGE_S * NS_PER_S:
-            return f"the request is over {MAX_AGE_S} s off the book's time; check the sender's clock and send it again"
+        if _is_old(event):
+            return TOO_OLD
         if not self._features.state.rows.item(k, f.PRICE):
             return f"the book has no price of {event.instrument} yet; check its feed"
         if event.target != "flat":
@@ -158,6 +163,8 @@ class Manual(Agent[ManualState]):
             return self._refuse(event, f"the book does not trade {key}; it trades {', '.join(self.index_of)}")
         if not self.book.accounts:
             return self._refuse(event, f"the book trades on paper; send one more price of {key} to close it there")
+        if _is_old(event):  # it could hit a position that was opened since
+            return self._refuse(event, f"nothing was written off: {TOO_OLD}")
         release = self.emit(ReleaseRequested, event, key, instrument=key, price=event.price)
         return (*self._orders.cancel_entries(event, "written off", k), release)
 

@@ -31,7 +31,7 @@ def add_candidate(path: Path, version: Version, seat: str) -> None:
     settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": weights}
     settings.setdefault("rollout", {}).setdefault("candidates", []).append({"model": version.name, "replaces": seat})
     yaml.dump(settings, text)
-    with atomic_write(path) as part:
+    with atomic_write(path.resolve()) as part:
         part.write_text(text.getvalue())
         copymode(path, part)
         build_book(read_yaml(part), path)

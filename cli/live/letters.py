@@ -36,6 +36,8 @@ def listed(
     letters: list[RecordRefused] = []
     left_out = 0
     for letter in _newest_first():
+        if any(letter.id == each.id for each in letters):  # written again after a crash
+            continue
         if reason_class(letter.reason) == DUPLICATE and not duplicates:
             left_out += 1
             continue

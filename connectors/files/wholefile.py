@@ -11,13 +11,14 @@ from pathlib import Path
 def atomic_write(path: Path) -> Iterator[Path]:
     """Yield a temporary path whose file replaces `path` once it is complete. On an error the existing file is kept.
 
-    A device or a pipe is written directly.
+    A device or a pipe is written directly. A link is replaced, since a stranger's could lead to any file. To edit
+    a file that the user has named, resolve its path first.
     """
-    if path.exists() and not path.is_file():
+    if path.is_char_device() or path.is_fifo():
         yield path
         return
-    path = path.resolve()
     part = path.with_name(f".{path.name}.part")
+    part.unlink(missing_ok=True)
     try:
         yield part
         part.replace(path)

@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from quorum.connectors.files.plain import check_plain
 from quorum.replay.sweep import Outcome
 from quorum.schemas.errors import ArchiveError
 
@@ -27,6 +28,7 @@ class Store:
 
     def __init__(self, folder: Path) -> None:
         """Open and lock the store of a folder, creating both if necessary."""
+        check_plain(folder)
         folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
         (folder / FILE).touch()  # unlike SQLite's, its error says why

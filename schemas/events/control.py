@@ -9,8 +9,8 @@ from quorum.schemas.events.decisions import Target
 from quorum.schemas.fields import (
     BARS,
     FEW,
-    Amount,
     Blob,
+    DecimalPriceOrZero,
     DecimalSize,
     Label,
     Name,
@@ -122,7 +122,7 @@ class WriteOffRequested(Command, frozen=True, kw_only=True):
     """
 
     instrument: Name
-    price: Amount
+    price: DecimalPriceOrZero
     """The position is booked as closed at this price; 0 if it is worthless."""
     reason: Note = ""
 

@@ -12,9 +12,10 @@ import msgspec
 
 from quorum.schemas.base import Event
 from quorum.schemas.fields import (
-    Amount,
+    DecimalChange,
     DecimalLevel,
     DecimalPrice,
+    DecimalPriceOrZero,
     DecimalSize,
     DecimalSizeOrZero,
     Label,
@@ -93,7 +94,7 @@ class ReleaseRequested(Event, frozen=True, kw_only=True):
     """
 
     instrument: Name
-    price: Amount
+    price: DecimalPriceOrZero
 
 
 class OrderAccepted(Event, frozen=True, kw_only=True):
@@ -162,9 +163,9 @@ class PositionAdjusted(Event, frozen=True, kw_only=True):
     book tries to sell the remainder again. An operator's write-off is booked in the same way, at the operator's price.
     """
 
-    quantity: Decimal
+    quantity: DecimalChange
     """Signed change of the position; it need not be a multiple of the lot size."""
-    price: Amount
+    price: DecimalPriceOrZero
     reason: Literal["fee", "dust", "write_off"]
     order: Label = ""
     """The order whose fill cost the fee or left the dust. A rule learns from it that its stop closed the position."""

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from quorum.agents.authority import MAX_AGE_NS, Authority
 from quorum.agents.executor.messages import Kill
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.admin import deployment
@@ -31,7 +33,10 @@ class Kills:
         """Yield the kills of the last hour that the book's desk would obey. Never waits."""
         for message in self._consumer.consume(MAX_POLL_RECORDS, 0):
             command = None if message.error() else read_own(message, KillSwitchPulled)
-            if command is None or command.key != book.name or now - command.occurred_at > MAX_AGE_NS:
+            if command is None or command.key != book.name:
+                continue
+            written_at = min(now, message.timestamp()[1] * NS_PER_MS)
+            if not now - MAX_AGE_NS <= command.occurred_at <= written_at + MAX_CLOCK_SKEW_NS:
                 continue
             is_for_here = not command.signature or command.deployment == self._deployment
             if is_for_here and Authority(book).refuse(replace(command, observed_at=now)) is None:

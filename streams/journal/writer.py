@@ -1,4 +1,4 @@
-"""Writes a journal partition: entries, refusals and input positions, all in one transaction.
+"""Writes a journal partition: entries and input positions, in one transaction.
 
 The newest record contains the position of every input, so a new writer resumes after the last committed transaction: no
 input is lost or processed twice. Transactional ids fence off a writer that was thought dead.
@@ -18,11 +18,12 @@ from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.journal.intake import REMEMBERED_IDS, identity_of
+from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_first, newest_position
 from quorum.streams.kafka.records import EntryHead, JournalRecord
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
-from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, headers_of, key_of, pack
+from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, pack
 
 MAX_FRAME_BYTES = 400_000
 PRODUCERS = 3
@@ -41,6 +42,7 @@ class Journal:
         """Create a writer; it writes nothing before `open`."""
         self._kafka, self._partition = kafka, partition
         self._producers: deque[Producer] = deque()
+        self._publisher = Publisher(kafka)
         self.seqs: dict[str, int] = {}
         """Position of each book's last entry."""
         self.last: dict[str, int] = {}
@@ -101,7 +103,14 @@ class Journal:
         return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
 
     def write(self, lines: list[bytes], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
-        """Write entries, refusals, alerts and positions in one transaction."""
+        """Write refusals and alerts, and then entries and positions in one transaction.
+
+        A crash in between repeats the former. The transaction includes no topic that another role could block it on.
+        """
+        for event in events:
+            self._publisher.send(event)
+        if events:
+            self._publisher.confirm()
         self._producers.rotate(1)
         producer, position = self._producers[0], Position(self.seqs, self.offsets)
         producer.begin_transaction()
@@ -112,9 +121,6 @@ class Journal:
                 value=pack(frame),
                 headers=frame_headers(position, len(frame)),
             )
-        for event in events:
-            topic = self._kafka.name(TOPIC_OF[type(event)])
-            producer.produce(topic, key=key_of(event), value=encode(event), headers=headers_of(event))
         producer.commit_transaction(TIMEOUT_S)
 
 

@@ -12,6 +12,7 @@ from confluent_kafka import KafkaException, Message, Producer
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.denials import denied
 from quorum.streams.kafka.permissions import Right
@@ -25,15 +26,19 @@ LINGER_MS = 1
 """Time in which events share a request, such as the progress of a partition's books. `confirm` does not wait for it."""
 ANY_PARTITION = -1
 """Lets the client choose the partition by the key."""
+SHARED = frozenset({TOPIC_OF[AlertRaised], TOPIC_OF[RecordRefused]})
+"""Topics that a less trusted role writes too. Whoever may write to a partition can fence any producer id there, by
+sending a batch under that id with a higher epoch. So these topics are written without one."""
 
 
 class Publisher:
-    """An idempotent producer. During its lifetime, its events arrive exactly once and in order."""
+    """An idempotent producer. During its lifetime, its events arrive in order, and once unless they are `SHARED`."""
 
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
         self._kafka, self._clock = kafka, clock
         self._producer = Producer(kafka.producer() | {"linger.ms": LINGER_MS})
+        self._anonymous: Producer | None = None
         self._failure: object = None
         self._undelivered: Message | None = None
         self._topic = ""
@@ -51,7 +56,7 @@ class Publisher:
         self._topic = self._kafka.name(topic)
         partition = partition_of(event.book) if event.book and topic in BY_BOOK else ANY_PARTITION
         with self._translate_denials():
-            self._producer.produce(
+            self._producer_for(topic).produce(
                 self._topic,
                 key=key_of(event),
                 value=encode(event),
@@ -64,10 +69,21 @@ class Publisher:
         if self.sent % 1000 == 0:
             self._producer.poll(0)
 
+    def _producer_for(self, topic: str) -> Producer:
+        if topic not in SHARED:
+            return self._producer
+        if self._anonymous is None:
+            self._anonymous = Producer(self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1})
+        return self._anonymous
+
+    def _others(self) -> list[Producer]:
+        return [] if self._anonymous is None else [self._anonymous]
+
     def close(self) -> None:
         """Drop undelivered events and accept no more. Any thread may call this."""
         self._failure = "the publisher was closed"
-        self._producer.purge()
+        for producer in (self._producer, *self._others()):
+            producer.purge()
 
     def _on_delivery(self, error: Code | None, message: Message) -> None:
         if error is not None:
@@ -77,6 +93,8 @@ class Publisher:
         """Process delivery reports. Raises KafkaError if the broker did not accept an event."""
         with self._translate_denials():
             self._producer.poll(wait_s)
+            for producer in self._others():
+                producer.poll(0)
         self._check()
 
     def _check(self) -> None:
@@ -102,7 +120,7 @@ class Publisher:
     def confirm(self) -> None:
         """Wait until all events have been delivered. Raises KafkaError if one is not."""
         with self._translate_denials():
-            undelivered = self._producer.flush(CONFIRM_S)
+            undelivered = sum(producer.flush(CONFIRM_S) for producer in (self._producer, *self._others()))
         self._check()
         if undelivered:
             raise KafkaError(f"the broker did not confirm {undelivered} events; check that it runs")

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.schemas.errors import BookError
+from quorum.experiments.matrix.store import FILE, Store
+from quorum.schemas.errors import ArchiveError, BookError
 from quorum.strategies.confined import confined
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.patience import PATIENCE_S
@@ -81,10 +82,18 @@ def test_a_voter_imports_nothing_through_an_empty_entry_of_pythonpath(monkeypatc
 
 
 def test_numba_takes_no_settings_from_the_working_directory() -> None:
-    Path(".numba_config.yaml").write_text("cache_dir: planted\nboundscheck: 0")
+    Path(".numba_config.yaml").write_text("cache_dir: planted\nboundscheck: 0\nnum_threads: 0")
     for module in ("agents.rules.kernels", "connectors.lake.ticks"):
         program = f"import quorum.{module}, numba; print(numba.config.CACHE_DIR, numba.config.BOUNDSCHECK)"
         assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["None"]
+
+
+def test_an_experiment_writes_through_no_link() -> None:
+    Path("runs").mkdir()
+    Path("runs", FILE).symlink_to("../outside")
+    with pytest.raises(ArchiveError, match="is a link"):
+        Store(Path("runs"))
+    assert not Path("outside").exists()
 
 
 def test_listing_a_books_models_runs_none_of_its_files() -> None:

@@ -25,12 +25,12 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_other(tmp_path: Path) -
     assert path.read_text(encoding="utf-8") == "whole"
 
 
-def test_writes_through_a_symlink_and_directly_to_a_device(tmp_path: Path) -> None:
+def test_replaces_a_symlink_and_writes_directly_to_a_device(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("old", encoding="utf-8")
     (tmp_path / "link").symlink_to("a")
+    (tmp_path / ".link.part").symlink_to("a")
     with atomic_write(tmp_path / "link") as part:
         part.write_text("new", encoding="utf-8")
-    assert (tmp_path / "link").is_symlink()
-    assert (tmp_path / "a").read_text(encoding="utf-8") == "new"
+    assert [(tmp_path / name).read_text(encoding="utf-8") for name in ("a", "link")] == ["old", "new"]
     with atomic_write(Path("/dev/null")) as part:
         assert part == Path("/dev/null")

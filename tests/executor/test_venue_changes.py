@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from quorum.agents.executor.messages import Kill
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
-from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.control import BookResumed, KillSwitchPulled, WriteOffRequested
 from quorum.schemas.events.execution import OrderRejected, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
@@ -201,6 +202,14 @@ def test_kill_closes_without_a_desk_and_spares_later_entries(kind: str) -> None:
     case.run(30)
     assert case.positions() == [D("2.345"), 0]
     check_agreement(case)
+
+
+def test_an_old_write_off_is_refused() -> None:
+    case = Case()
+    now = case.engine.clock()
+    terms: dict[str, Any] = {"operator": "ann", "instrument": BTC, "price": D(0)}
+    old = WriteOffRequested(id="old", key="book", occurred_at=now - 61 * NS_PER_S, observed_at=now, **terms)
+    assert [getattr(each, "refuses", "") for each in case.desk.apply(old)] == ["old"]
 
 
 def test_a_write_off_takes_the_stop_from_a_working_venue_and_is_not_repeated() -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
@@ -10,12 +12,14 @@ import pytest
 from confluent_kafka import Producer
 from msgspec.structs import replace
 
+from benchmarks.fuzz_wire import Raw, RawProducer
 from quorum.schemas.codec import decode, decode_own, encode
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.streams.kafka.reading import read_back
+from quorum.streams.journal.writer import Journal
+from quorum.streams.kafka.reading import newest_position, read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, DEAD_LETTERS, JOURNAL, ORDERS, PROGRESS
 from quorum.streams.ops.operators import public_key
@@ -23,7 +27,8 @@ from quorum.streams.paper.executor import PaperExecutor
 from tests.agents.builders import make_book
 from tests.integration import test_desk, test_executor
 from tests.integration.test_status import deciding, patiently, sequencing, wait_for_leaders
-from tests.schemas.samples import full
+from tests.patience import wait_for
+from tests.schemas.samples import full, sparse
 from tests.streams.papers import History, replayed
 
 GARBAGE = (b"", b"\x00\xff", b"{}", b'{"type":"Unheard"}', b"[" * 100_000, encode(full(BookPaused)))
@@ -98,3 +103,15 @@ def test_rejects_commands_not_signed_by_a_listed_operator(kafka: Kafka, log_in_a
         assert (refused.code, refused.out) == (2, "")
         assert reason in refused.err
     assert [alert.severity for alert in alerts(kafka)] == ["warning", "critical", "critical"]
+
+
+def test_a_writer_of_dead_letters_cannot_fence_the_sequencer(kafka: Kafka) -> None:
+    with closing(Journal(kafka, 0)) as journal, closing(RawProducer(kafka.bootstrap)) as attacker:
+        journal.open()
+        journal.write([], [sparse(RecordRefused)])
+        junk = Raw(key=b"", value=b"", headers=[], timestamp_ms=time.time_ns() // 10**6)
+        assert all(attacker.send(kafka.name("dead-letters"), 0, [junk], producer=n) for n in range(3000))
+        for offset in range(1, 5):
+            journal.offsets = {"ticks": {"0": offset}}
+            journal.write([], [sparse(RecordRefused)])
+    wait_for(lambda: newest_position(kafka, 0).offsets == {"ticks": {"0": 4}})

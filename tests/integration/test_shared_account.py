@@ -2,21 +2,48 @@
 
 from __future__ import annotations
 
+import time
+from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from quorum.agents.executor.messages import Kill
 from quorum.cli.live.control import NOT_YET
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
+from quorum.streams.executor.kills import Kills
 from quorum.streams.executor.topics import history
+from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from tests.connectors.venues.rig import SPOT
 from tests.integration.venues import trading
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, wait_for
+from tests.streams.accounts import REAL_BOOK
 
 BTC, SOL = SPOT.instrument, "SOL/USDT@test"
 WAIT = "--wait", str(PATIENCE_S)
+
+
+def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None:
+    book, now = parse_book(REAL_BOOK), time.time_ns()
+    publisher = Publisher(kafka)
+    for key, minutes in (("other", 0), ("real", 60), ("real", -61), ("real", -1)):
+        at = now + minutes * NS_PER_MIN
+        publisher.send(KillSwitchPulled(id=f"{key}{minutes}", key=key, occurred_at=at, observed_at=at, operator="ann"))
+    publisher.confirm()
+    obeyed: list[Kill] = []
+
+    def has_obeyed() -> bool:
+        obeyed.extend(kills.poll(book, now))
+        return bool(obeyed)
+
+    with closing(Kills(kafka)) as kills:
+        wait_for(has_obeyed)
+    assert obeyed == [Kill(now - NS_PER_MIN)]
 
 
 def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_path: Path) -> None:

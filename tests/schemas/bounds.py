@@ -61,7 +61,9 @@ NUMBERS = {
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
-        EquityMarked.gross_exposure PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price""",
+        EquityMarked.gross_exposure""",
+    "price or zero": "PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price",
+    "change": "PositionAdjusted.quantity",
     "above zero": """
         BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
@@ -111,13 +113,15 @@ NUMBERS = {
         TradeClosed.return_pct Neighbour.return_pct""",
     "money": """
         AccountReconciled.balance AccountReconciled.other_holding OtherHoldingChanged.quantity TradeClosed.pnl
-        OrderFilled.fee Clamp.value FundingPaid.amount PositionAdjusted.quantity
+        OrderFilled.fee Clamp.value FundingPaid.amount
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
         EquityMarked.equity EquityMarked.cash EquityMarked.unrealised_pnl EquityMarked.realised_pnl
         EquityMarked.fees""",
 }
 BAD_NUMBERS = {
+    "price or zero": ("-0.5", "100000000000000"),
+    "change": ("10000000000000000000", "-10000000000000000000"),
     "price": ("0", "-0.5", "-1", "1E-19", "1E-300", "10000000000000"),
     "price paid": ("0", "-0.5", "-1", "1E-21", "1E-300", "100000000000000"),
     "level": ("0", "-0.5", "-1", "1E-37", "1E-300", f"1{25 * '0'}"),
@@ -138,6 +142,8 @@ BAD_NUMBERS = {
     "any": (),
 }
 GOOD_NUMBERS = {
+    "price or zero": ("0", "0.01", "10000000000000"),
+    "change": ("0", "-0.01", "1000000000000000000", "-1000000000000000000"),
     "price": ("1", "0.00000001", "1E-12", "1E-18", "10000000", "1000000000000"),
     "price paid": ("1", "0.00000001", "1E-18", "1E-20", "10000000000000"),
     "level": ("1", "0.00000001", "1E-36", f"1{24 * '0'}"),

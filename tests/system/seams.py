@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import cache, partial
 from importlib import import_module
+from logging import getLogger
 from queue import SimpleQueue
 from types import FunctionType, SimpleNamespace
 from typing import Any
@@ -23,6 +24,7 @@ import confluent_kafka
 from confluent_kafka import admin
 
 from quorum.crashes import note_crash
+from quorum.streams.kafka import records
 from quorum.streams.shutdown import end_process
 from tests.system import threads
 from tests.system.kafka.broker import Broker
@@ -50,6 +52,7 @@ def simulated(broker: Broker, more: Mapping[Any, object]) -> Iterator[None]:
     stand_ins: dict[Any, object] = {
         end_process: exit_process,
         note_crash: fail,
+        records.log: getLogger("quorum.simulated"),  # the real one drops repeated lines by the real clock
         time: clock,
         time.time_ns: clock.time_ns,
         threading: SimpleNamespace(

@@ -37,7 +37,8 @@ class Market(Record, frozen=True, kw_only=True):
     has_oco: bool = False
     has_reduce_only: bool = False
     status: Literal["trading", "suspended", "delisted"] = "trading"
-    """A suspended market may still take cancels and closing orders. Nothing can be asked about a delisted one."""
+    """A suspended market takes at most cancels; one that takes only closing orders is `trading`.
+    Nothing can be asked about a delisted one."""
     in_flight_s: int = 70
     """Time after which a request that was sent can no longer take effect, and an order that exists is visible."""
 
@@ -132,6 +133,8 @@ class Holdings(Record, frozen=True, kw_only=True):
     """Totals by currency, including what orders lock and excluding unrealized profit."""
     positions: dict[str, Decimal]
     """Signed quantity by instrument. On spot, the balance of the base currency."""
+    locked: dict[str, Decimal] = msgspec.field(default_factory=dict)
+    """Part of a spot position that open orders lock, if the venue tells."""
     liquidation_prices: dict[str, Decimal] = msgspec.field(default_factory=dict)
 
 

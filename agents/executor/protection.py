@@ -24,7 +24,7 @@ from quorum.agents.executor.state import (
     State,
 )
 from quorum.agents.executor.wishes import Draft, Rank, Wish
-from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_tick, total
+from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
 from quorum.agents.rules.order import NOT_RESTING, PROTECTIVE, SIGN, TOO_SMALL_ALONE
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import OrderCanceled, OrderRejected, PositionAdjusted, Side
@@ -34,6 +34,8 @@ MAX_SLICES = 3
 Binance allows five stop orders per spot market."""
 KEPT = Decimal("0.98")
 """Share of a spot entry that is taken to be left at its stop, after fees and slippage."""
+NOTABLE_DUST = Decimal("0.01")
+"""Share of the account's largest order from which dust raises an alert."""
 MIN_GROWTH = Decimal("0.1")
 """A resting stop is taken down only for one that is larger by this share, since nothing protects it in between."""
 
@@ -230,6 +232,11 @@ def _is_dust(line: Line, quantity: Decimal) -> bool:
 
 def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> None:
     """Write off a whole position that should be sold and is below the venue's minimum."""
+    market, worth = line.market, to_cent(quantity * line.last_price)
+    if worth > max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST):
+        text = f"{plain(quantity)}, worth {worth} {market.quote}, is less than the venue trades, and is booked as lost"
+        advice = "It stays in the account without a stop. Have fees charged in another currency, or use larger orders."
+        report(state, Difference("market", market.instrument, text, advice, halts=False))
     name = derived_id(f"{order.request.id}/{plain(line.dust)}", "dust", 0)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
     write(state, PositionAdjusted, name, line.market.instrument, 0, **change)
@@ -291,7 +298,8 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
     for placed in line.live.values():
         if placed.order.role != "entry" and placed.placement.order_type == "market":
             return placed.order, ZERO
-    if line.has_unknown_closer:  # no stop makes room for an order that cannot be sent
+    is_suspended = line.market.status == "suspended" and any(p.order.role == "stop" for p in line.live.values())
+    if line.has_unknown_closer or is_suspended:  # no stop makes room for an order that cannot be sent
         return None, ZERO
     wanted = [(cover.order, _tradable(line, cover.quantity)) for cover in active if cover.order.is_triggered]
     for order in line.orders.values():
@@ -299,7 +307,7 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
             wanted.append((order, min(order.left, line.closable(order.request.side))))  # noqa: PERF401
     ready = [(order, _tradable(line, size)) for order, size in wanted if size and order.retry_at <= state.now]
     ready = [(order, size) for order, size in ready if size or _is_dust(line, line.closable(order.request.side))]
-    return min(ready, key=lambda pair: not pair[1]) if ready else (None, ZERO)
+    return min(ready, key=lambda pair: (not pair[1], not _has_room(line, *pair))) if ready else (None, ZERO)
 
 
 def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
@@ -311,7 +319,9 @@ def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
 
 def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
-    closes_all = quantity == line.closable(side) and all(p.order.role != "entry" for p in line.live.values())
+    closes_all = line.closable(side) - quantity < line.market.lot_size and all(
+        p.order.role != "entry" for p in line.live.values()
+    )
     if line.has_reduce_only and closes_all:  # whichever comes second finds nothing
         return not any(placed.reported > placed.booked for placed in line.live.values() if placed.order is closer)
     if any(p.order.role in PROTECTIVE and _displaces(line, closer, p.order) for p in line.live.values()):

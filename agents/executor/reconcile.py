@@ -82,7 +82,7 @@ def _compare(state: State, holdings: Holdings) -> None:
         if line.is_listed:
             works = line.is_reachable and line.market.status == "trading"  # if not, stuck orders are no surprise
             found += [replace(each, halts=works) for each in _stuck(state, line)]
-            found += [*_forgotten(line), *_position(state, line)]
+            found += [*_forgotten(line), *_position(state, line, holdings.locked.get(key, ZERO))]
     is_halted = any(each.halts for each in found)
     balance = None if is_halted else _comparable_balance(state, holdings)
     drift = None if balance is None else _drift(state, balance)
@@ -122,7 +122,7 @@ def _has_lost_placement(line: Line) -> bool:
     return line.market.kind != "spot" and any(lost)
 
 
-def _position(state: State, line: Line) -> Iterator[Difference]:
+def _position(state: State, line: Line, locked: Decimal) -> Iterator[Difference]:
     """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
     key, change = line.market.instrument, line.held - line.other - line.position
     if not line.opened_at:
@@ -137,7 +137,8 @@ def _position(state: State, line: Line) -> Iterator[Difference]:
             yield Difference("position", key, text, advice)
         return
     may_be_ours = _has_lost_placement(line)
-    held = line.held - line.other if may_be_ours else line.held
+    by_owner = max(locked - total(each.left for each in line.live.values() if each.placement.side == "sell"), ZERO)
+    held = line.held - by_owner - (line.other if may_be_ours else ZERO)
     shortfall = abs(line.position) - covered(line.position, held)
     line.is_confirmed |= not shortfall
     line.is_counted = not change and all(placed.is_steady for placed in line.live.values())
@@ -148,7 +149,10 @@ def _position(state: State, line: Line) -> Iterator[Difference]:
             "Look in the venue's history for a transfer or a trade, and undo it."
             " Or take the position out of the book with `quorum control write-off`."
         )
-        found = Difference("position", key, f"the book holds {plain(line.position)}, the venue {plain(held)}", advice)
+        text = f"the book holds {plain(line.position)}, the venue {plain(held)}"
+        if by_owner:
+            text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
+        found = Difference("position", key, text, advice)
         if found in state.differences:
             line.is_confirmed, line.shortfall = True, shortfall
         yield found

@@ -25,6 +25,8 @@ def broken_by(event: PositionChanged, order: Order | None, accounts: PortfolioSt
     """
     if forced := forced_by(event.order):
         return f"the venue closed the position by {forced}"
+    if event.order.startswith(EXTERNAL):
+        return f"someone else has closed {'a part of ' if event.quantity else ''}the position"
     broken = "" if event.reason else _broken_by_fill(order, event.quantity)
     return broken or ("" if is_conserved(accounts, start) else "cash and positions do not add up to the fills")
 

@@ -227,6 +227,7 @@ class Engine:
         return Holdings(
             positions={name: self.position(name) for name in self.markets},
             balances=dict(self.account.balances),
+            locked={name: self.locked(each.base) for name, each in self.markets.items() if each.kind == "spot"},
             liquidation_prices={name: limit for name, limit in limits.items() if limit},
         )
 

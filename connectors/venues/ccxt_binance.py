@@ -187,6 +187,7 @@ class BinanceFuturesVenue(_Binance):
     def _paging(self, instrument: str, method: str) -> tuple[int, int]:
         return PAGE, 7 * DAY_MS
 
-    def _balances(self) -> dict[str, Decimal]:
+    def _balances(self) -> tuple[dict[str, Decimal], dict[str, Decimal]]:
         """Return wallet balances. ccxt's totals include unrealized profit."""
-        return {row["asset"]: exact(row["walletBalance"]) for row in self.exchange.fapiPrivateV3GetAccount()["assets"]}
+        assets = self.exchange.fapiPrivateV3GetAccount()["assets"]
+        return {row["asset"]: exact(row["walletBalance"]) for row in assets}, {}

@@ -55,6 +55,8 @@ class KrakenVenue(CcxtVenue):
 
     def _market(self, instrument: str, listing: Row) -> Market:
         market = super()._market(instrument, listing)
+        if listing["info"].get("status") == "reduce_only":  # to ccxt it is inactive
+            market = replace(market, status="trading")
         # ccxt counts decimals, and so misses a tick such as 0.05.
         return replace(market, has_stops=True, tick_size=exact(listing["info"].get("tick_size") or market.tick_size))
 

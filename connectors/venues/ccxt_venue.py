@@ -163,18 +163,19 @@ class CcxtVenue:
 
     def holdings(self) -> Holdings:
         with self._connected():
-            balances, limits = self._balances(), {}
+            (balances, used), limits = self._balances(), {}
             positions = {
                 name: balances.get(market.base, Decimal(0)) if market.kind == "spot" else Decimal(0)
                 for name, market in self._markets.items()
             }
+            locked = {name: used[market.base] for name, market in self._markets.items() if market.base in used}
             names = {self._symbol(name): name for name, market in self._markets.items() if market.kind != "spot"}
             for row in self.exchange.fetch_positions(list(names)) if names else ():
                 if row["symbol"] in names and (size := abs(exact(row["contracts"] or 0))):
                     positions[names[row["symbol"]]] += {"long": size, "short": -size}[row["side"]]
                     if limit := exact(row["liquidationPrice"] or 0):
                         limits[names[row["symbol"]]] = limit
-            return Holdings(balances=balances, positions=positions, liquidation_prices=limits)
+            return Holdings(balances=balances, positions=positions, locked=locked, liquidation_prices=limits)
 
     def close(self) -> None:
         self.exchange.session.close()
@@ -390,6 +391,8 @@ class CcxtVenue:
             return exact(self.exchange.fetch_ohlcv(symbol, "1m", minute_ms, 1)[0][1])
         return None
 
-    def _balances(self) -> dict[str, Decimal]:
-        totals = self.exchange.fetch_balance()["total"]
-        return {currency: exact(total) for currency, total in totals.items() if total is not None}
+    def _balances(self) -> tuple[dict[str, Decimal], dict[str, Decimal]]:
+        """Return the total of each currency, and the part that spot orders lock."""
+        found = self.exchange.fetch_balance()
+        totals, used = ({k: exact(x) for k, x in found[part].items() if x is not None} for part in ("total", "used"))
+        return totals, used

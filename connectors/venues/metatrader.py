@@ -52,7 +52,7 @@ MARKET, LIMIT, STOP = 0, 2, 4
 FILL_OR_KILL, IMMEDIATE_OR_CANCEL, RETURN = 0, 1, 2
 ALLOWS_FOK, ALLOWS_IOC = 1, 2
 HEDGING = 2
-DISABLED, CLOSE_ONLY = 0, 3
+DISABLED = 0
 INVALID_PARAMS = -2
 ENDED: dict[int, Literal["canceled", "filled", "rejected", "expired"]] = {
     2: "canceled",
@@ -121,7 +121,7 @@ class MetaTraderVenue:
                     min_quantity=rules["volume_min"],
                     multiplier=rules["trade_contract_size"],
                     max_quantity=rules["volume_max"],
-                    status="trading" if rules["trade_mode"] not in (DISABLED, CLOSE_ONLY) else "suspended",
+                    status="suspended" if rules["trade_mode"] == DISABLED else "trading",
                     in_flight_s=IN_FLIGHT_S,
                 )
             )

@@ -115,6 +115,17 @@ def test_a_withdrawal_of_the_books_coins_halts_it_until_they_are_written_off() -
     assert [case.driver.state.differences, case.desk.orders.state.working] == [{}, {}]
 
 
+def test_kill_sells_what_the_owners_order_does_not_lock() -> None:
+    case = long()
+    case.engine.cancel(*case.engine.open_orders())
+    terms: dict[str, Any] = {"side": "sell", "order_type": "limit", "limit_price": D(150), "send_by": 0}
+    case.engine.submit([Placement(id="web_1", instrument=BTC, quantity=D("1.5"), **terms)])
+    kill(case)
+    case.run(30)
+    assert case.held() == D("1.5")
+    assert any("other orders" in alert.text for alert in case.written(AlertRaised))
+
+
 @pytest.mark.parametrize("kind", ["perpetual", "margin"])
 def test_no_entry_closes_the_owners_position(kind: str) -> None:
     case = Case(kind)

@@ -204,6 +204,44 @@ def test_kill_closes_without_a_desk_and_spares_later_entries(kind: str) -> None:
     check_agreement(case)
 
 
+@every_kind
+def test_kill_leaves_the_stop_of_a_suspended_market_in_place(kind: str) -> None:
+    case = Case(kind)
+    case.change(ETH, status="suspended")
+    case.restart()
+    case.kill(90)
+    assert (is_protected(case, ETH), case.refusals()) == (True, 0)
+
+
+def test_kill_reduces_a_perpetual_although_no_stop_can_be_canceled() -> None:
+    case = Case("perpetual")
+    case.change(BTC, lot_size=D(1))
+    case.break_calls("cancel")
+    assert case.driver
+    case.driver.submit(Kill(case.engine.clock()))
+    case.run(40)
+    assert case.positions() == [D("0.345"), 0]
+
+
+def test_dust_of_some_value_raises_an_alert() -> None:
+    case = Case()
+    case.account = replace(case.account, max_order_notional=D(1000))
+    case.change(BTC, lot_size=D(1))
+    case.restart()
+    case.kill()
+    (found,) = case.written(DifferenceFound)
+    assert ("worth 34.5 USDT" in found.text, found.halts) == (True, False)
+
+
+def test_a_write_off_says_that_it_covers_a_sale_whose_trades_are_missing() -> None:
+    case = Case("perpetual")
+    case.break_calls("trades", key=ETH)
+    case.kill(200)
+    case.write_off(ETH, 100)
+    case.run(5)
+    assert "have traded 2.345 whose prices" in case.written(DifferenceFound)[-1].text
+
+
 def test_an_old_write_off_is_refused() -> None:
     case = Case()
     now = case.engine.clock()

@@ -160,6 +160,9 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
             bad += [(topic, encode(event), "is a duplicate")] * 2
         late = good(OrderFilled, dict(GOOD)[OrderFilled], "late-fill", age_s=2000)
         session.send_unchanged(late)
+        session.send("fills", b"?")
+        session.flush()
+        bad.append(("fills", b"?", "not JSON"))
         letters = wait_for_letters(session, len(bad))
         session.wait_until_processed(book)
         done = export(kafka, book.name, tmp_path / "run")

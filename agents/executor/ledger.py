@@ -130,7 +130,7 @@ def take(state: State, request: Request) -> None:
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if line:
         line.orders[request.id] = order
-        if order.role == "exit" and not line.has_reduce_only:
+        if order.role == "exit":
             line.doubt()
     elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.lines):
         state.strays[request.id] = order

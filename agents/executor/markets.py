@@ -14,7 +14,7 @@ from quorum.agents.executor.ledger import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.state import RECONCILE_NS, RULES_NS, Difference, Line, State
 from quorum.agents.executor.wishes import Rank, Wish
-from quorum.agents.rules.money import ZERO, plain, total
+from quorum.agents.rules.money import plain, total
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, PositionAdjusted
 from quorum.schemas.venue import Market
@@ -92,7 +92,7 @@ def release(state: State, line: Line) -> None:
     is_stuck = not line.is_listed or _is_silent(state, line) or any(unknown)
     if (line.live or not line.is_steady) and line.opened_at and not is_stuck:
         return
-    if unlisted := total(max(placed.reported - placed.booked, ZERO) for placed in line.live.values()):
+    if unlisted := total(map(line.unlisted, line.live.values())):
         text = f"the book's orders have traded {plain(unlisted)} whose prices the venue does not list"
         advice = "The write-off's price counts instead. Compare the venue's statement, and correct the book's `cash`."
         report(state, Difference("trades", request.instrument, text, advice, halts=False))

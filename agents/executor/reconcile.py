@@ -173,9 +173,7 @@ def _forgotten(line: Line) -> Iterator[Difference]:
 def _stuck(state: State, line: Line) -> Iterator[Difference]:
     key, long_ago = line.market.instrument, state.now - line.market.in_flight_s * NS_PER_S
     for name, placed in line.live.items():
-        listed = (each.trade for each in line.unbooked.values())  # they wait behind a trade whose order is unknown
-        waiting = total(trade.quantity for trade in listed if trade.venue_order in placed.venue_orders)
-        if placed.reported > placed.booked + waiting and (placed.changed_at < long_ago or state.is_read_only):
+        if line.unlisted(placed) and (placed.changed_at < long_ago or state.is_read_only):
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = "Check the position and its stop at the venue now, then see Missing trades in docs/executor.md."
             yield Difference("trades", key, text, advice)

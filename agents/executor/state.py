@@ -12,7 +12,7 @@ from msgspec import Struct, field
 
 from quorum.agents.agent import NEVER
 from quorum.agents.executor.messages import Command, instrument_of
-from quorum.agents.rules.money import ZERO
+from quorum.agents.rules.money import ZERO, total
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.events.execution import OrderRequested, OrderRole, ReleaseRequested, Side
@@ -209,6 +209,11 @@ class Line(Struct):
     def known(self, placement: str) -> Placed | None:
         """Return a live or recent placement by its client order id."""
         return self.live.get(placement) or self.past.get(placement)
+
+    def unlisted(self, placed: Placed) -> Decimal:
+        """Return what a placement has filled beyond its trades, counting those that wait behind an unknown one."""
+        waiting = (seen.trade for seen in self.unbooked.values() if seen.trade.venue_order in placed.venue_orders)
+        return max(placed.reported - placed.booked - total(trade.quantity for trade in waiting), ZERO)
 
     def doubt(self) -> None:
         """Have the trades read before anything relies on the position."""

@@ -121,9 +121,9 @@ def _may_sell_coins(line: Line, trade: TradeReport) -> bool:
 
 
 def _has_count(line: Line) -> bool:
-    """Return whether holdings were read between two equal lists of trades, with no order of the book under way."""
+    """Return whether holdings were read between two equal lists of trades, which lack none of the book's."""
     is_enclosed = max(seen.turn for seen in line.unbooked.values()) < line.held_turn < line.traded_turn
-    return is_enclosed and all(placed.is_steady for placed in line.live.values())
+    return is_enclosed and all(each.status != "sent" and not line.unlisted(each) for each in line.live.values())
 
 
 def _is_recent(state: State, line: Line, seen: Sighting) -> bool:
@@ -165,7 +165,9 @@ def _taken(line: Line, trade: TradeReport) -> Decimal:
     """
     if line.market.kind != "spot":
         held = line.position + line.other
-        after = held + SIGN[trade.side] * trade.quantity
+        foreign = (seen.trade for seen in line.unbooked.values() if _placement_of(line, seen.trade) is None)
+        undone = total(each.quantity for each in foreign if each.side != trade.side)
+        after = held + SIGN[trade.side] * max(trade.quantity - undone, ZERO)
         return max(covered(line.position, held) - covered(line.position, after), ZERO)
     if not (_may_sell_coins(line, trade) and _has_count(line)):
         return ZERO

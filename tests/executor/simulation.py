@@ -184,11 +184,10 @@ class Session:
     def _forget_unlisted_trades(self, key: str) -> None:
         """Drop the trades of the last moments before a delisting from the venue's books: nobody can read them."""
         booked = {fill.id.rpartition("/")[2] for fill in self.world.written(OrderFilled)}
-        since = self.read_until[key]
+        since, self.world.has_transfers = self.read_until[key], True  # nor its last funding
         for trade in [each for each in self.engine.fills if each.instrument == key and each.at >= since]:
             if trade.id not in booked:
                 self.engine.fills.remove(trade)
-                self.world.has_transfers = True
                 self.counts["trades lost in a delisting"] += not is_foreign(self.engine, trade)
 
     def _check_collars(self, collar: Decimal) -> None:

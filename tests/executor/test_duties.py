@@ -126,6 +126,18 @@ def test_an_exit_never_reverses_and_the_stop_covers_what_it_leaves(kind: str) ->
     assert (case.held(), case.stops()) == (Decimal(0), [])
 
 
+@pytest.mark.parametrize("kind", ["spot", "margin", "future with OCO"])
+def test_an_exit_waits_until_its_stop_has_left_the_venue(kind: str) -> None:
+    case = Case(kind, 5 * (kind == "spot"), other_holdings={BTC: D(5)}).long()
+    before = case.held()
+    case.faults.inject("lost_before", "cancel", times=4)
+    case.exit()
+    case.run(5)
+    assert [case.held(), case.stops()] == [before, [(2, 90)]]
+    case.run(60)
+    assert [case.held(), case.stops()] == [before - 2, []]
+
+
 def test_an_exit_notices_a_manual_close_where_the_venue_has_no_reduce_only() -> None:
     case = Case("margin").long()
     case.engine.trade_manually(BTC, "sell", D(2))

@@ -22,7 +22,6 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "fees in the coin are ignored": lambda p: p.setattr(trades, "_book_coin_fee", lambda *_: None),
     "funding is ignored": lambda p: p.setattr(trades, "on_funding", lambda *_: None),
     "stops are only watched": lambda p: p.setattr(protection, "_rest", lambda *_: ()),
-    "an exit does not wait for the stops": lambda p: p.setattr(protection, "_has_room", lambda *_: True),
     "small lots are left alone": lambda p: p.setattr(protection, "_settle_small_lots", lambda *_: None),
     "the owner's trades are the book's": lambda p: p.setattr(trades, "_taken", lambda _, trade: trade.quantity),
     "the rules are read only once": lambda p: p.setattr(
@@ -56,6 +55,11 @@ def test_sessions_with_an_owner_and_a_changing_venue_keep_every_invariant(first:
             pytest.fail(f"{error}; see `python -m benchmarks.executor --others --first {seed} --seeds 1`")
         counts += session.counts
     assert all(counts[name] for name in ("owner's trades", "owner's coins", "venue's lot size", "write-offs"))
+
+
+@pytest.mark.parametrize("seed", [347, 822, 1513, 1987, 2120])
+def test_sessions_in_which_the_owner_once_came_between_the_books_orders(seed: int) -> None:
+    Session(seed, others=True).run()
 
 
 def test_a_seed_always_writes_the_same_log() -> None:

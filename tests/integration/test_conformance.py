@@ -111,13 +111,12 @@ def test_catches_an_executor_that_forgets_orders_over_a_restart(kafka: Kafka, bo
     forgetful = """
 from examples import execute_orders as example
 
-def history(self, topic):
-    list(remembered(self, topic))
+def read_history(self, topic, handle):
+    remembered(self, topic, lambda event: None)
     if topic == "orders":
         print("ready", flush=True)
-    return iter(())
 
-remembered, example.Executor.history = example.Executor.history, history
+remembered, example.Executor.read_history = example.Executor.read_history, read_history
 example.Executor("kit").run()
 """
     environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}

@@ -12,6 +12,7 @@ from benchmarks.fuzz import Fuzzing, neighbor_of
 from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import LOST_HEADERS, headers_in
@@ -19,7 +20,6 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers
 from quorum.streams.paper.executor import PaperExecutor
 from tests.integration import test_executor
-from tests.integration.test_forged import alerts
 from tests.schemas.samples import full
 from tests.streams.papers import replayed
 
@@ -53,7 +53,8 @@ def test_a_book_with_a_gap_in_its_journal_does_not_stop_the_fills_of_its_neighbo
             assert producer.send(kafka.name(JOURNAL), partition, [Raw(entry, None, headers)])  # type: ignore[arg-type]
     test_executor.publish(kafka, history, Random(7))
     with test_executor.running(PaperExecutor(kafka, partition, [history.book])) as ended:
-        found = test_executor.wait_for_fills(kafka, partition, len(history.answers))
+        found = test_executor.wait_for_fills(kafka, partition, len(history.answers) + 1)
     assert not ended
-    assert test_executor.canonical(found) == test_executor.canonical(history.answers)
-    assert [(alert.book, alert.severity) for alert in alerts(kafka)] == [(broken, "critical")]
+    answers = [each for each in found if each.book != broken]
+    assert test_executor.canonical(answers) == test_executor.canonical(history.answers)
+    assert [type(each) for each in found if each.book == broken] == [DifferenceFound]

@@ -13,7 +13,6 @@ from urllib.request import urlopen
 import pytest
 import yaml
 
-from deploy.kafka.broker import free_port
 from tests.patience import PATIENCE_S, wait_for
 
 NO_SEAWEEDFS = "no SeaweedFS: `weed` is not on the PATH"
@@ -25,6 +24,8 @@ KEY_ID, SECRET = (SERVICES["archiver"]["environment"][f"AWS_{name}"] for name in
 @contextmanager
 def running_seaweedfs(folder: Path) -> Iterator[str]:
     """Yield the URL of a server. Without `weed`, skip the test; with QUORUM_REQUIRE_SEAWEEDFS=1, fail it."""
+    from deploy.kafka.broker import free_port  # noqa: PLC0415 - not every environment has the Kafka client
+
     weed = shutil.which("weed")
     if weed is None:
         (pytest.fail if os.environ.get("QUORUM_REQUIRE_SEAWEEDFS") == "1" else pytest.skip)(NO_SEAWEEDFS)

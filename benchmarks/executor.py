@@ -13,7 +13,7 @@ import time
 from collections import Counter
 
 from quorum.schemas.codec import encode
-from tests.executor.simulation import CALM_BOUND_S, RECOVERY_BOUND_S, Session
+from tests.executor.simulation import CALM_BOUND_S, OWNER_S, RECOVERY_BOUND_S, Session
 
 
 def main() -> int:
@@ -51,6 +51,8 @@ def main() -> int:
         f" {longest['recovery']:.1f} s after the last failure (bound {RECOVERY_BOUND_S}),"
         f" {longest['any']:.1f} s including the failures"
     )
+    if options.others:
+        print(f"the bounds are {OWNER_S} s longer while the owner trades")
     return int(failed > 0)
 
 

@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from quorum.agents.executor.ledger import accept, end, report, write
-from quorum.agents.executor.messages import ReadQuote, ReadTrades
+from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import (
     CLOSE_BY_HAND,
     MAX_FAILURES,
@@ -286,7 +286,7 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
         elif placed.order.role != "entry" and placed.is_steady and placed.left > line.closable(placed.placement.side):
             yield Wish(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if line.may_close:
-        if closer and quantity and _has_room(line, closer, quantity) and not _awaits_trades(state, line):
+        if closer and quantity and _has_room(line, closer, quantity) and not _awaits_trades(line):
             yield Wish(Rank.PROTECT, [Draft(closer, "market", quantity)])
         for cover in stops if line.market.has_stops else ():
             yield from _rest(line, cover, active)
@@ -321,11 +321,10 @@ def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
     return not line.has_reduce_only or any(placed.status == "open" for placed in line.placed(closer))
 
 
-def _awaits_trades(state: State, line: Line) -> bool:
+def _awaits_trades(line: Line) -> bool:
     """Return whether trades must show that the owner holds nothing, before reduce-only keeps stop and closer apart."""
-    is_readable = (ReadTrades, line.market.instrument) not in state.backoffs
     has_stop = any(placed.order.role != "entry" for placed in line.live.values())
-    return line.has_reduce_only and has_stop and is_readable and (line.is_stale or bool(line.unbooked))
+    return line.has_reduce_only and has_stop and line.is_reachable and (line.is_stale or bool(line.unbooked))
 
 
 def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:

@@ -24,6 +24,7 @@ from quorum.streams.kafka import admin, unreachable
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from
 from tests.integration.commits import wait_for_commits
 from tests.integration.session import ROOT
@@ -113,8 +114,8 @@ async def first_record(kafka: Kafka, folder: Path, monkeypatch: pytest.MonkeyPat
     records: asyncio.Queue[bytes] = asyncio.Queue()
     loop = asyncio.get_running_loop()
 
-    def process(_desk: object, _partition: int, fetched: Iterator[tuple[int, bytes]]) -> None:
-        loop.call_soon_threadsafe(records.put_nowait, next(fetched)[1])
+    def process(_desk: object, _partition: int, fetched: Iterator[JournalRecord]) -> None:
+        loop.call_soon_threadsafe(records.put_nowait, next(fetched).value)
 
     monkeypatch.setattr(application.DeskAgent, "process", process)
     app = application.make_app(kafka, application.DeskAgent(kafka, []), data_dir=folder)

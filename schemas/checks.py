@@ -129,7 +129,7 @@ def _order_fault(event: OrderRequested) -> Fault | None:
 
 
 def _adjustment_fault(event: PositionAdjusted) -> Fault | None:
-    is_too_small = 0 < abs(event.quantity) < MIN_SIZE
+    is_too_small = bool(event.quantity) and abs(float(event.quantity)) < MIN_SIZE
     return Fault("quantity", f"{event.quantity} is less than any order could close") if is_too_small else None
 
 

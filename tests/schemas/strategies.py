@@ -20,7 +20,7 @@ from msgspec import inspect
 
 from quorum.schemas.base import NS_PER_S, Event, Record
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import OrderRequested, PositionAdjusted
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import ANY_DECIMAL, ANY_FLOAT, ANY_INT, ANY_NAME, Length, Range
@@ -79,6 +79,12 @@ def _consistent_quote(quote: Event) -> Event:
     return msgspec.structs.replace(quote, bid=bid, ask=ask)
 
 
+def _closable_adjustment(adjustment: Event) -> Event:
+    assert isinstance(adjustment, PositionAdjusted)
+    is_too_small = 0 < abs(adjustment.quantity) < Decimal("1e-18")
+    return msgspec.structs.replace(adjustment, quantity=Decimal(1)) if is_too_small else adjustment
+
+
 def _consistent_order(order: Event) -> Event:
     assert isinstance(order, OrderRequested)
     one = Decimal(1)
@@ -102,6 +108,7 @@ _FIXES: dict[type[Event], Callable[[Event], Event]] = {
     BarClosed: _consistent_bar,
     QuoteTicked: _consistent_quote,
     OrderRequested: _consistent_order,
+    PositionAdjusted: _closable_adjustment,
     TweetPosted: _nonempty_tweet,
     NewsPublished: _nonempty_news,
 }

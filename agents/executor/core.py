@@ -226,6 +226,7 @@ def _on_answer(state: State, answer: m.Answer) -> None:
     _pace(state, command, result)
     if isinstance(command, m.Cancel):  # repeated until a lookup shows the end, whatever the venue has answered
         placed = state.lines[command.placement.instrument].live[command.placement.id]
+        placed.cancels += 1
         placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
     is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
     if isinstance(result, m.Failure):

@@ -8,7 +8,7 @@ from decimal import Decimal
 from quorum.agents.executor.ledger import end
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.protection import KEPT, has_passed
-from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, WATCH_NS, Backoff, Line, Order, State
+from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, Backoff, Line, Order, State
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent, total
 from quorum.agents.rules.order import SIGN
@@ -48,9 +48,6 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     if order is None or _must_wait(state, line, order):
         return
     request = order.request
-    if line.market.kind != "spot" and state.now - line.traded_at > WATCH_NS:  # the owner may have a position by now
-        line.doubt()
-        return
     for key, other in state.lines.items():
         has_price = other.is_listed and state.backoffs.get((ReadQuote, key), Backoff()).failures < MAX_FAILURES
         if other.position and has_price and state.now - other.quoted_at > 2 * POLL_NS:  # for the day's loss

@@ -130,7 +130,7 @@ def take(state: State, request: Request) -> None:
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if line:
         line.orders[request.id] = order
-        if order.role == "exit":
+        if order.role == "exit" or (order.role == "entry" and line.market.kind != "spot"):  # the owner may have traded
             line.doubt()
     elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.lines):
         state.strays[request.id] = order
@@ -272,9 +272,8 @@ def _fill(state: State, line: Line, event: OrderFilled) -> None:
 
 def _adjust(state: State, line: Line, event: PositionAdjusted) -> None:
     line.booked[event.id] = event.occurred_at
-    if event.reason == "dust":
-        line.dust -= event.quantity
     if event.reason != "fee":
+        line.write_offs += 1
         line.other -= event.quantity
     if line.releases.pop(event.order, None):  # whatever these placements still do is the owner's
         line.live, line.past, line.shortfall = {}, {}, ZERO

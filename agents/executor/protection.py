@@ -1,7 +1,9 @@
 """Derives which stops, targets and exits should be at the venue, and the next safe step towards that.
 
-Unless the venue itself enforces reduce-only, the orders that may trade never add up to more than the position. An
-order therefore counts until the venue has confirmed its end, and an exit waits until the stops have made room.
+The orders that may trade do not add up to more than the position. An order therefore counts until the venue has
+confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
+the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
+moves, and for one that the venue fails to cancel.
 """
 
 from __future__ import annotations
@@ -36,6 +38,8 @@ KEPT = Decimal("0.98")
 """Share of a spot entry that is taken to be left at its stop, after fees and slippage."""
 NOTABLE_DUST = Decimal("0.01")
 """Share of the account's largest order from which dust raises an alert."""
+MAX_CANCELS = 5
+"""Number of cancels without effect after which a position is closed although its reduce-only stop still rests."""
 MIN_GROWTH = Decimal("0.1")
 """A resting stop is taken down only for one that is larger by this share, since nothing protects it in between."""
 
@@ -104,12 +108,7 @@ def obey_kill(state: State, line: Line) -> None:
     for order, _, _ in sorted(covers(line), key=lambda cover: cover.order.role != "stop"):
         is_closing = any(other.is_triggered and other.lot == order.lot for other in line.orders.values())
         if order.request.observed_at <= state.killed_at and not is_closing:
-            _trigger(line, order)
-
-
-def _trigger(line: Line, order: Order) -> None:
-    order.is_triggered, order.failures, order.retry_at = True, 0, 0
-    line.doubt()
+            line.trigger(order)
 
 
 def settle(state: State, line: Line) -> None:
@@ -148,7 +147,7 @@ def _awaits_venue(line: Line, cover: Cover) -> bool:
 def _stands_in(line: Line, old: Order, cover: Cover) -> bool:
     """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
     is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(line, cover)
-    return is_replaced and (line.has_reduce_only or not line.may_close)
+    return is_replaced and (line.is_guarded or not line.may_close)
 
 
 def _watch(state: State, line: Line, cover: Cover) -> None:
@@ -171,7 +170,7 @@ def _watch(state: State, line: Line, cover: Cover) -> None:
     elif price is not None:
         order.passed_at = 0
     if is_due:
-        _trigger(line, order)
+        line.trigger(order)
 
 
 def _settle_small_lots(state: State, line: Line, active: list[Cover]) -> None:
@@ -237,7 +236,7 @@ def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> Non
         text = f"{plain(quantity)}, worth {worth} {market.quote}, is less than the venue trades, and is booked as lost"
         advice = "It stays in the account without a stop. Have fees charged in another currency, or use larger orders."
         report(state, Difference("market", market.instrument, text, advice, halts=False))
-    name = derived_id(f"{order.request.id}/{plain(line.dust)}", "dust", 0)
+    name = derived_id(order.request.id, "dust", line.write_offs)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
     write(state, PositionAdjusted, name, line.market.instrument, 0, **change)
 
@@ -274,7 +273,7 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     stops = [
         cover
         for cover in active
-        if cover.order.role == "stop" and not cover.order.is_triggered and not _displaces(line, closer, cover.order)
+        if cover.order.role == "stop" and not cover.order.is_triggered and not _displaces(closer, cover.order)
     ]
     for placed in line.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
@@ -286,7 +285,7 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
         elif placed.order.role != "entry" and placed.is_steady and placed.left > line.closable(placed.placement.side):
             yield Wish(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if line.may_close:
-        if closer and quantity and _has_room(line, closer, quantity) and not _awaits_trades(line):
+        if closer and quantity and _has_room(line, closer, quantity):
             yield Wish(Rank.PROTECT, [Draft(closer, "market", quantity)])
         for cover in stops if line.market.has_stops else ():
             yield from _rest(line, cover, active)
@@ -312,54 +311,38 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
     return min(ready, key=lambda pair: (not pair[1], not _has_room(line, *pair))) if ready else (None, ZERO)
 
 
-def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
-    """Return whether a stop or target must leave before `closer` is sent or, with reduce-only, once that works."""
-    if closer is None:
-        return False
-    if closer.role != "exit":
-        return closer.lot == resting.lot
-    return not line.has_reduce_only or any(placed.status == "open" for placed in line.placed(closer))
-
-
-def _awaits_trades(line: Line) -> bool:
-    """Return whether trades must show that the owner holds nothing, before reduce-only keeps stop and closer apart."""
-    has_stop = any(placed.order.role != "entry" for placed in line.live.values())
-    return line.has_reduce_only and has_stop and line.is_reachable and (line.is_stale or bool(line.unbooked))
+def _displaces(closer: Order | None, resting: Order) -> bool:
+    """Return whether a stop or target must leave before `closer` is sent."""
+    return closer is not None and (closer.role == "exit" or closer.lot == resting.lot)
 
 
 def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
-    closes_all = line.closable(side) - quantity < line.market.lot_size and all(
-        p.order.role != "entry" for p in line.live.values()
-    )
-    if line.has_reduce_only and closes_all:  # whichever comes second finds nothing
-        return not any(placed.reported > placed.booked for placed in line.live.values() if placed.order is closer)
-    if any(p.order.role in PROTECTIVE and _displaces(line, closer, p.order) for p in line.live.values()):
-        return False
-    return quantity <= _free(line, side)
+    in_the_way = [p for p in _closing(line, side) if p.order.role in PROTECTIVE and _displaces(closer, p.order)]
+    if not in_the_way:
+        return quantity <= _free(line, side)
+    spares_no_lot = closer.role == "exit" or line.closable(side) - quantity < line.market.lot_size
+    is_stuck = all(placed.status == "canceling" and placed.cancels >= MAX_CANCELS for placed in in_the_way)
+    return line.is_guarded and spares_no_lot and is_stuck
+
+
+def _closing(line: Line, side: Side) -> list[Placed]:
+    """Return the live placements that close a position. Of the two legs of an OCO order, only the stop counts."""
+    closing = (p for p in line.live.values() if p.order.role != "entry" and p.placement.side == side)
+    return [placed for placed in closing if not (placed.order.role == "target" and placed.partner in line.live)]
 
 
 def _free(line: Line, side: Side) -> Decimal:
-    """Return the quantity that another order may close. The two legs of an OCO order count once."""
-    if line.has_reduce_only:
-        return line.closable(side)
-    closing = (p for p in line.live.values() if p.order.role != "entry" and p.placement.side == side)
-    return line.closable(side) - total(p.left for p in closing if not _is_second_leg(line, p))
-
-
-def _is_second_leg(line: Line, placed: Placed) -> bool:
-    return placed.order.role == "target" and placed.partner in line.live
+    """Return the quantity that another order may close."""
+    return line.closable(side) - total(placed.left for placed in _closing(line, side))
 
 
 def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
     """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
     stop = cover.order
-    slices = [
-        placed
-        for placed in line.live.values()
-        if placed.order.role in PROTECTIVE and placed.order.lot == stop.lot and not _is_second_leg(line, placed)
-        if placed.order is stop or not (stop.request.replaces and line.has_reduce_only)
-    ]
+    slices = [p for p in _closing(line, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
+    leaving = [p for p in slices if p.order is not stop and stop.request.replaces and line.is_guarded]
+    slices = [placed for placed in slices if placed not in leaving]
     lacking = cover.quantity - total(placed.left for placed in slices)
     if lacking >= ZERO and not (lacking := floor_to_step(lacking, line.market.lot_size)):
         return  # a stop in an older, finer lot size stays
@@ -371,7 +354,7 @@ def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
             grown = _tradable(line, smallest.left + max(lacking, ZERO), cover.trigger)
             if lacking < ZERO or grown >= smallest.left * (1 + MIN_GROWTH):
                 yield Wish(Rank.CANCEL, smallest)
-    elif lacking <= _free(line, stop.request.side):
+    elif lacking <= _free(line, stop.request.side) + total(placed.left for placed in leaving):
         drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
         for target, quantity, trigger in active if line.market.has_oco and not stop.failures else ():
             if (

@@ -141,6 +141,8 @@ def _position(state: State, line: Line, locked: Decimal) -> Iterator[Difference]
     held = line.held - by_owner - (line.other if may_be_ours else ZERO)
     shortfall = abs(line.position) - covered(line.position, held)
     line.is_confirmed |= not shortfall
+    if all(placed.order.role != "entry" for placed in line.live.values()):  # an unbooked entry would hide it
+        line.shortfall = min(line.shortfall, shortfall)
     line.is_counted = not change and all(placed.is_steady for placed in line.live.values())
     if not _is_comparable(line):  # no news either way, so what has been reported stands
         yield from (each for each in state.lasting if (each.kind, each.instrument) == ("position", key))

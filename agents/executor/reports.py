@@ -120,7 +120,7 @@ def _refuse(state: State, line: Line, placed: Placed, refusal: Refusal) -> None:
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not order.is_triggered:
-        order.is_triggered, order.failures = True, 0
+        line.trigger(order)
     else:
         _fail(state, order)
 

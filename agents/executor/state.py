@@ -111,6 +111,7 @@ class Placed(Struct, eq=False):
     """Quantity that the venue reports as filled."""
     find_at: int = 0
     cancel_at: int = 0
+    cancels: int = 0
     found_at: int = 0
     found_turn: int = 0
     """Time and `State.turn` of the latest lookup."""
@@ -154,8 +155,8 @@ class Line(Struct):
     position: Decimal = ZERO
     cost: Decimal = ZERO
     last_price: Decimal = ZERO
-    dust: Decimal = ZERO
-    """Quantity that the book has written off and the account still holds."""
+    write_offs: int = 0
+    """Number of write-offs so far. It keeps their ids apart."""
     booked: dict[str, int] = {}
     """Ids of recent fills, fees and funding payments, to their times."""
     other: Decimal = ZERO
@@ -182,9 +183,8 @@ class Line(Struct):
     is_stale: bool = True
     """Whether trades must be read before the position is relied on."""
     trades_at: int = 0
-    traded_at: int = 0
     traded_turn: int = 0
-    """Time and `State.turn` of the latest list of trades."""
+    """`State.turn` of the latest list of trades."""
     orders_at: int = 0
     held: Decimal = ZERO
     held_turn: int = 0
@@ -219,6 +219,11 @@ class Line(Struct):
         """Have the trades read before anything relies on the position."""
         self.is_stale, self.is_counted, self.trades_at = True, False, 0
 
+    def trigger(self, order: Order) -> None:
+        """Have a stop or target close at market, whatever has failed so far."""
+        order.is_triggered, order.failures, order.retry_at = True, 0, 0
+        self.doubt()
+
     def closable(self, side: Side) -> Decimal:
         """Return the quantity that orders on a side can trade without opening a position."""
         if side == "buy" and self.market.kind == "spot":
@@ -242,23 +247,23 @@ class Line(Struct):
         return self.is_listed and not self.failing_since
 
     @property
-    def has_reduce_only(self) -> bool:
-        """Whether the venue keeps closing orders within the position. It cannot tell the owner's from the book's."""
+    def is_guarded(self) -> bool:
+        """Whether reduce-only keeps closing orders within the book's position, because the owner has none."""
         return self.market.has_reduce_only and not self.other
 
     @property
     def has_unknown_closer(self) -> bool:
         """Whether an order that the log lacks may close the position, so that another could reverse it."""
         if self.forgotten is None:  # a list that cannot be read must not keep the position open
-            return not (self.has_reduce_only or self.failing_since)
-        return not self.has_reduce_only and any(self.closable(order.side) for order in self.forgotten)
+            return not (self.is_guarded or self.failing_since)
+        return not self.is_guarded and any(self.closable(order.side) for order in self.forgotten)
 
     @property
     def may_close(self) -> bool:
         """Whether a closing order cannot open a position. Trades alone do not prove it: IB forgets them at midnight."""
         is_held = self.is_confirmed or self.market.kind == "spot"
         is_known = (self.is_counted or not self.is_stale) and not self.unbooked
-        return self.has_reduce_only or (is_held and is_known and not self.has_unknown_closer)
+        return self.is_guarded or (is_held and is_known and not self.has_unknown_closer)
 
     @property
     def is_steady(self) -> bool:

@@ -37,7 +37,7 @@ def on_trades(state: State, line: Line, trades: Sequence[TradeReport]) -> None:
             continue
         elif trade.at >= since and (trade.at > line.opened_at or _placement_of(line, trade)):
             line.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
-    line.traded_at, line.traded_turn = state.now, state.turn
+    line.traded_turn = state.turn
     book_trades(state, line)
     line.is_stale = False
     waiting = [placed.changed_at for placed in line.live.values() if placed.reported > placed.booked]

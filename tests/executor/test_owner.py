@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from decimal import Decimal
+from functools import partial
 from typing import Any
 
 import pytest
@@ -134,6 +136,22 @@ def test_no_entry_closes_the_owners_position(kind: str) -> None:
     case.want("long", max_quantity=D(2), stop_price=90.0)
     case.run(3)
     assert ["owner" in case.written(OrderRejected)[0].reason, case.held()] == [True, -5]
+
+
+@pytest.mark.parametrize("kind", ["perpetual", "margin"])
+def test_a_stop_and_an_exit_do_not_both_trade_when_the_owner_has_just_opened_a_position(kind: str) -> None:
+    case = long(kind)
+    cancel, place = case.venue.cancel, case.venue.place
+
+    def after_the_owner(call: Callable[..., object], *arguments: object) -> object:
+        if case.held() == 2:
+            case.engine.trade_manually(BTC, "buy", D(5))
+            case.engine.set_price(BTC, D(89))
+        return call(*arguments)
+
+    vars(case.venue).update(cancel=partial(after_the_owner, cancel), place=partial(after_the_owner, place))
+    kill(case)
+    assert [case.held(), case.desk.portfolio.quantity(0)] == [5, 0]
 
 
 def test_the_book_pays_only_its_share_of_funding() -> None:

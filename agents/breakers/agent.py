@@ -235,7 +235,7 @@ class Breakers(Board):
         return [self.emit(AlertRaised, event, event.key, severity="critical" if is_at_risk else "warning", text=text)]
 
     def on_other_holding_changed(self, event: OtherHoldingChanged) -> list[Event]:
-        """Warn of a trade against the book's position, since whoever made it may have meant to close that."""
+        """Raise a warning when the owner trades against the book's position, since they may have meant to close it."""
         held = self._portfolio.quantity(self.index_of[event.key]) if event.key in self.index_of else ZERO
         if event.reason != "trade" or not held or (held > ZERO) == (event.quantity > ZERO):
             return []

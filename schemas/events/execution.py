@@ -87,7 +87,7 @@ class CancelRequested(Event, frozen=True, kw_only=True):
 
 
 class ReleaseRequested(Event, frozen=True, kw_only=True):
-    """Give up an instrument's position without a trade, because an operator has written it off.
+    """A request to book a position as closed without a trade, because an operator has written it off.
 
     Cancel its orders as far as the venue allows. Then write a `PositionAdjusted` for the whole position, with the
     reason `write_off` and this id as its `order`, and end the orders.

@@ -77,7 +77,7 @@ class VenueSession(Session):
         return subprocess.run(command, env=self.environment(), capture_output=True, text=True, check=False)
 
     def quote(self) -> None:
-        """Give the book a price for each instrument."""
+        """Produce one quote for each instrument."""
         now, price = time.time_ns(), float(PRICE)
         quote: dict[str, Any] = {"bid": price, "ask": price, "bid_size": 9.0, "ask_size": 9.0}
         for key in self.engine.markets:

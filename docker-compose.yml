@@ -65,7 +65,7 @@ services:
 
   # The key of this S3 server is no secret, and its other ports need none, so no port is published.
   store:
-    image: chrislusf/seaweedfs:3.97@sha256:bb05d66d2963b1cc48073190781c3dd29e2c4c88a2ae2986bf58e38c86d89c6e
+    image: chrislusf/seaweedfs:4.18@sha256:37ff8b1c2aff48edc2ac4439d0c5b0b73a9ee100e0ab93c68e6bceb00d1cba28
     restart: unless-stopped
     command: [server, -s3, -dir=/data, -ip.bind=0.0.0.0, -master.volumeSizeLimitMB=1024, -volume.max=0]
     environment: &key # the server accepts only the key that it is given here

@@ -89,7 +89,8 @@ def release(state: State, line: Line) -> None:
     unknown = (
         each for each in state.lasting if each.instrument == request.instrument and each.kind in ("order", "trades")
     )
-    is_stuck = not line.is_listed or _is_silent(state, line) or any(unknown)
+    rests = any(placed.status == "canceling" and not placed.unlisted_at for placed in line.live.values())
+    is_stuck = not line.is_listed or _is_silent(state, line) or (any(unknown) and not rests)
     if (line.live or not line.is_steady) and line.opened_at and not is_stuck:
         return
     if unlisted := total(map(line.unlisted, line.live.values())):

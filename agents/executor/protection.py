@@ -3,7 +3,7 @@
 The orders that may trade do not add up to more than the position. An order therefore counts until the venue has
 confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
 the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
-moves, and for one that the venue fails to cancel.
+moves, and when the venue keeps failing to cancel the stop or to take the exit.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import (
     CLOSE_BY_HAND,
     MAX_FAILURES,
+    MAX_LOST,
     POLL_NS,
     WATCH_NS,
     Difference,
@@ -155,7 +156,11 @@ def _watch(state: State, line: Line, cover: Cover) -> None:
     if order.is_triggered:
         return
     price = line.price(order.request.side, state.now)
-    is_due = order.role == "stop" and order.failures >= MAX_FAILURES
+    may_be_short = any(
+        (each.kind, each.instrument, rounds) == ("position", line.market.instrument, 1)
+        for each, rounds in state.differences.items()
+    )  # then the stop is too large, and a smaller one follows
+    is_due = order.role == "stop" and order.failures >= MAX_FAILURES and not may_be_short
     if is_due:
         held = abs(line.position)
         part = "the position" if cover.quantity == held else f"{plain(cover.quantity)} of the {plain(held)} held"
@@ -270,11 +275,9 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     """Yield the steps that bring the venue closer to what should be there."""
     active = covers(line)
     closer, quantity = _closer(state, line, active)
-    stops = [
-        cover
-        for cover in active
-        if cover.order.role == "stop" and not cover.order.is_triggered and not _displaces(closer, cover.order)
-    ]
+    stops = [cover for cover in active if cover.order.role == "stop"]
+    if line.may_close and not _is_suspended(line):  # no stop makes room for an order that cannot be sent
+        stops = [each for each in stops if not (each.order.is_triggered or _displaces(line, closer, each.order))]
     for placed in line.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
             stop = line.live.get(placed.partner) if placed.order.role == "target" else placed
@@ -287,7 +290,7 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     if line.may_close:
         if closer and quantity and _has_room(line, closer, quantity):
             yield Wish(Rank.PROTECT, [Draft(closer, "market", quantity)])
-        for cover in stops if line.market.has_stops else ():
+        for cover in (each for each in stops if line.market.has_stops and not each.order.is_triggered):
             yield from _rest(line, cover, active)
     if active:
         every = POLL_NS if all(_rests(line, cover) for cover in active) else WATCH_NS
@@ -299,8 +302,7 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
     for placed in line.live.values():
         if placed.order.role != "entry" and placed.placement.order_type == "market":
             return placed.order, ZERO
-    is_suspended = line.market.status == "suspended" and any(p.order.role == "stop" for p in line.live.values())
-    if line.has_unknown_closer or is_suspended:  # no stop makes room for an order that cannot be sent
+    if line.has_unknown_closer or _is_suspended(line):
         return None, ZERO
     wanted = [(cover.order, _tradable(line, cover.quantity)) for cover in active if cover.order.is_triggered]
     for order in line.orders.values():
@@ -311,16 +313,28 @@ def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None
     return min(ready, key=lambda pair: (not pair[1], not _has_room(line, *pair))) if ready else (None, ZERO)
 
 
-def _displaces(closer: Order | None, resting: Order) -> bool:
+def _is_suspended(line: Line) -> bool:
+    """Return whether a stop rests in a suspended market, where it could not be placed again."""
+    return line.market.status == "suspended" and any(placed.order.role == "stop" for placed in line.live.values())
+
+
+def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
     """Return whether a stop or target must leave before `closer` is sent."""
-    return closer is not None and (closer.role == "exit" or closer.lot == resting.lot)
+    if closer is None or _may_overlap(line, closer):
+        return False
+    return closer.role == "exit" or closer.lot == resting.lot
+
+
+def _may_overlap(line: Line, order: Order) -> bool:
+    """Return whether an exit keeps getting lost, so that reduce-only must keep it apart from the stops."""
+    return line.is_guarded and order.role == "exit" and order.unplaced >= MAX_LOST
 
 
 def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
-    in_the_way = [p for p in _closing(line, side) if p.order.role in PROTECTIVE and _displaces(closer, p.order)]
+    in_the_way = [p for p in _closing(line, side) if p.order.role in PROTECTIVE and _displaces(line, closer, p.order)]
     if not in_the_way:
-        return quantity <= _free(line, side)
+        return quantity <= _free(line, side) or _may_overlap(line, closer)
     spares_no_lot = closer.role == "exit" or line.closable(side) - quantity < line.market.lot_size
     is_stuck = all(placed.status == "canceling" and placed.cancels >= MAX_CANCELS for placed in in_the_way)
     return line.is_guarded and spares_no_lot and is_stuck
@@ -334,7 +348,7 @@ def _closing(line: Line, side: Side) -> list[Placed]:
 
 def _free(line: Line, side: Side) -> Decimal:
     """Return the quantity that another order may close."""
-    return line.closable(side) - total(placed.left for placed in _closing(line, side))
+    return line.closable(side) - total(p.left for p in _closing(line, side) if not _may_overlap(line, p.order))
 
 
 def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:

@@ -143,10 +143,11 @@ def _position(state: State, line: Line, locked: Decimal) -> Iterator[Difference]
     line.is_confirmed |= not shortfall
     if all(placed.order.role != "entry" for placed in line.live.values()):  # an unbooked entry would hide it
         line.shortfall = min(line.shortfall, shortfall)
-    line.is_counted = not change and all(placed.is_steady for placed in line.live.values())
+    is_whole = not (shortfall or (change and may_be_ours))
+    line.is_counted = is_whole and all(placed.is_steady for placed in line.live.values())
     if not _is_comparable(line):  # no news either way, so what has been reported stands
         yield from (each for each in state.lasting if (each.kind, each.instrument) == ("position", key))
-    elif shortfall or (change and may_be_ours):
+    elif not is_whole:
         advice = (
             "Look in the venue's history for a transfer or a trade, and undo it."
             " Or take the position out of the book with `quorum control write-off`."
@@ -156,6 +157,8 @@ def _position(state: State, line: Line, locked: Decimal) -> Iterator[Difference]
             text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
         found = Difference("position", key, text, advice)
         if found in state.differences:
+            for order in line.orders.values() if shortfall > line.shortfall else ():
+                order.failures = 0  # they were too large
             line.is_confirmed, line.shortfall = True, shortfall
         yield found
     else:

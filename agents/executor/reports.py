@@ -6,7 +6,19 @@ from collections.abc import Sequence
 
 from quorum.agents.agent import NEVER
 from quorum.agents.executor.ledger import accept, end, signal
-from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, Line, Order, Placed, State, sealed
+from quorum.agents.executor.messages import Find
+from quorum.agents.executor.state import (
+    MAX_FAILURES,
+    MAX_LOST,
+    POLL_NS,
+    RECONCILE_NS,
+    Backoff,
+    Line,
+    Order,
+    Placed,
+    State,
+    sealed,
+)
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal
@@ -37,20 +49,27 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
     else:
         placed.order.failures += placed.status == "sent" and placed.order.role == "stop"
         placed.order.unplaced += placed.status == "sent"
-        signal(state, placed, "absent", reason="the venue does not know the order")
-        placed.find_at = NEVER
-        _recount(state, line)
+        if placed.order.role == "exit" and placed.order.unplaced >= MAX_LOST and not line.is_guarded:
+            placed.order.retry_at = state.now + RECONCILE_NS  # the stop returns meanwhile
+        _miss(state, line, placed)
+
+
+def _miss(state: State, line: Line, placed: Placed) -> None:
+    signal(state, placed, "absent", reason="the venue does not know the order")
+    placed.find_at = NEVER
+    _recount(state, line)
 
 
 def on_open_orders(state: State, line: Line, listing: Sequence[OrderReport]) -> None:
-    """Apply the list of open orders. One of ours that is missing from it is looked up, never presumed ended.
+    """Apply the list of open orders. One of ours that is missing from it is looked up.
 
+    If lookups fail, a second list without the order stands in for them, and the trades then show what it has filled.
     The owner's orders are ignored. One that only a lost part of the log explains may have traded once it is gone.
     """
     line.orders_at, forgotten = state.now + POLL_NS, []
     for placed in line.live.values():
-        if placed.status == "open":
-            placed.find_at = 0
+        if placed.status in ("open", "canceling"):
+            placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
     for listed in listing:
         # A MetaTrader broker may overwrite the comment that holds the client id.
         by_number = (each for each in line.live.values() if not listed.id and listed.venue_order in each.venue_orders)
@@ -63,6 +82,10 @@ def on_open_orders(state: State, line: Line, listing: Sequence[OrderReport]) -> 
     if forgotten != line.forgotten:
         line.forgotten = forgotten
         _recount(state, line)
+    for placed in list(line.live.values()):
+        cannot_find = state.backoffs.get((Find, placed.placement.id), Backoff()).failures >= MAX_FAILURES
+        if cannot_find and placed.status in ("open", "canceling") and 0 < placed.unlisted_at <= state.now - POLL_NS:
+            _miss(state, line, placed)
 
 
 def _recount(state: State, line: Line) -> None:
@@ -85,7 +108,7 @@ def _see(state: State, line: Line, placed: Placed, listed: OrderReport) -> None:
         placed.order.unplaced = 0
     if listed.filled > max(placed.reported, placed.booked):
         line.doubt()
-    placed.reported = max(placed.reported, listed.filled)
+    placed.reported, placed.unlisted_at = max(placed.reported, listed.filled), 0
     placement, is_young = placed.placement, state.now - placed.placement.send_by < NS_PER_MIN
     if listed.status == "open":
         signal(state, placed, "seen_open", listed.venue_order)
@@ -111,6 +134,8 @@ def _refuse(state: State, line: Line, placed: Placed, refusal: Refusal) -> None:
         return
     if refusal.kind == "invalid":  # the rules may have changed
         state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
+    elif refusal.kind == "funds":  # the account may have lost some of the position
+        state.reconcile_at = min(state.reconcile_at, state.now)
     if order.role == "entry":
         end(state, order, OrderRejected, refusal.reason)
         return

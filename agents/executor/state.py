@@ -31,6 +31,8 @@ OVERLAP_NS = 5 * NS_PER_MIN
 """Each read of a ledger starts this long before the last one, for late entries and clock skew."""
 MAX_FAILURES = 3
 """Number of failures in a row after which an order or a read is given up, or a stop closes its position."""
+MAX_LOST = 2
+"""Number of an exit's placements that may be lost in a row before the position gets its stop back."""
 MAX_UNPLACED = 5
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
 _SEAL_AT = 24
@@ -112,6 +114,8 @@ class Placed(Struct, eq=False):
     find_at: int = 0
     cancel_at: int = 0
     cancels: int = 0
+    unlisted_at: int = 0
+    """Since when the lists of open orders have lacked it; 0 if the latest has it."""
     found_at: int = 0
     found_turn: int = 0
     """Time and `State.turn` of the latest lookup."""
@@ -190,7 +194,7 @@ class Line(Struct):
     held_turn: int = 0
     """The account's holding, and the `State.turn` in which it was read."""
     is_counted: bool = False
-    """Whether holdings have shown, since the last doubt, that nothing has traded."""
+    """Whether holdings have shown, since the last doubt, that the account still has the whole position."""
     unexplained: Decimal = ZERO
     """Change of the holding that the last reconciliation found no trade for."""
     quote: Quote | None = None

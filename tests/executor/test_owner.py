@@ -117,6 +117,14 @@ def test_a_withdrawal_of_the_books_coins_halts_it_until_they_are_written_off() -
     assert [case.driver.state.differences, case.desk.orders.state.working] == [{}, {}]
 
 
+def test_what_a_withdrawal_leaves_gets_a_stop_and_is_not_sold() -> None:
+    case = long()
+    case.engine.cancel(*case.engine.open_orders())
+    case.transfer("BTC", -1)
+    case.run(30)
+    assert [case.held(), case.stops()] == [1, [(1, 90)]]
+
+
 def test_kill_sells_what_the_owners_order_does_not_lock() -> None:
     case = long()
     case.engine.cancel(*case.engine.open_orders())

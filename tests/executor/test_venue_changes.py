@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from functools import partial
 from typing import Any
@@ -19,7 +19,7 @@ from quorum.schemas.events.control import BookResumed, KillSwitchPulled, WriteOf
 from quorum.schemas.events.execution import OrderRejected, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
-from quorum.schemas.venue import Quote
+from quorum.schemas.venue import Placement, Quote
 from tests.agents.builders import BTC, ETH
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
@@ -261,3 +261,65 @@ def test_a_write_off_takes_the_stop_from_a_working_venue_and_is_not_repeated() -
     case.run(80)
     assert [case.positions(), case.engine.position(BTC)] == [[D("2.345")] * 2, D("4.69")]
     check_agreement(case)
+
+
+def lose_exits(case: Case) -> None:
+    """Lose every market order on its way, while stops still arrive."""
+    place = case.venue.place
+
+    def broken(placements: Sequence[Placement]) -> object:
+        if placements[0].order_type == "market":
+            raise VenueError("broken")
+        return place(placements)
+
+    vars(case.venue)["place"] = broken
+
+
+@every_kind
+@pytest.mark.parametrize("endpoint", ["find", "trades"])
+def test_kill_closes_beside_the_owners_new_holding_although_an_endpoint_is_broken(kind: str, endpoint: str) -> None:
+    case = Case(kind)
+    case.break_calls(endpoint)
+    if "spot" in kind:
+        case.transfer("BTC", 3)
+    else:
+        case.engine.trade_manually(BTC, "buy", D(3))
+    case.run(15)
+    case.kill(60)
+    assert [case.engine.position(key) for key in (BTC, ETH)] == [3, 0]
+
+
+@every_kind
+def test_a_stop_stays_while_no_exit_can_follow(kind: str) -> None:
+    case = Case(kind)
+    case.engine.trade_manually(BTC, "buy", D(3))
+    case.run(15)
+    case.break_calls("trades", "holdings")
+    case.kill(60)
+    assert is_protected(case, BTC)
+
+
+@every_kind
+def test_the_stop_returns_while_the_venue_loses_every_exit(kind: str) -> None:
+    case = Case(kind)
+    lose_exits(case)
+    case.kill(40)
+    protected = []
+    for _ in range(100):
+        case.run(1)
+        protected.append(is_protected(case, BTC))
+    assert sum(protected) >= (100 if kind == "perpetual" else 75)
+    del vars(case.venue)["place"]
+    case.run(80)
+    assert case.positions() == [0, 0]
+
+
+def test_a_write_off_waits_for_a_stop_that_still_rests() -> None:
+    case = Case("perpetual")
+    case.break_calls("cancel")
+    case.write_off(ETH, 100)
+    case.run(300)
+    assert case.positions()[1] == D("2.345")
+    del vars(case.venue)["cancel"]
+    case.run(30)
+    assert [case.positions()[1], [each.placement.instrument for each in case.engine.open_orders()]] == [0, [BTC]]

@@ -114,7 +114,8 @@ class S3Store:
         self._prefix = f"{inner}/" if inner else ""
         self._policy = policy
         try:
-            self._client = new_session().client("s3", config=_SETTINGS)
+            self._session = new_session()
+            self._client = self._session.client("s3", config=_SETTINGS)
         except (failures.BotoCoreError, ValueError) as error:
             raise StoreError(f"{self.where}: {_reason(error, '')}") from None
         self.endpoint = _endpoint(self._client.meta.endpoint_url)
@@ -261,11 +262,15 @@ class S3Store:
     def _call(self, key: str, call: Callable[[], Answer]) -> Answer:
         try:
             return call()
-        except (failures.BotoCoreError, failures.ClientError, OSError) as error:
+        except (failures.BotoCoreError, failures.ClientError, OSError, RecursionError) as error:  # redirects
             raise self._refused(key, error) from None
 
     def _refused(self, key: str, error: Exception) -> StoreError:
         place = f"{self.where}/{key}" if key else self.where
+        if isinstance(error, failures.ClientError) and (keys := self._session.get_credentials()):
+            said = error.response.get("Error", {})
+            for secret in filter(None, (keys.secret_key, keys.token)):  # a server may quote the request
+                said["Message"] = str(said.get("Message", "")).replace(secret, "[hidden]")
         return StoreError(f"{place}: {_reason(error, self.endpoint)}")
 
 

@@ -13,10 +13,11 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.control import KillSwitchPulled
-from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.admin import deployment
+from quorum.streams.kafka.reading import bounds, newest_progress
 from quorum.streams.kafka.records import read_own
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import CONTROL
 
 MAX_POLL_RECORDS = 500
 
@@ -24,16 +25,22 @@ MAX_POLL_RECORDS = 500
 class Kills:
     """Follows the commands of all operators. A repeated kill is harmless: it closes only what was decided before it."""
 
-    def __init__(self, kafka: Kafka) -> None:
+    def __init__(self, kafka: Kafka, book: str) -> None:
+        progress = newest_progress(kafka, partition_of(book), [book]).get(book)
+        self._decided_at = progress.observed_at - MAX_CLOCK_SKEW_NS if progress else 0
+        self._end = bounds(kafka, CONTROL, 0)[1]
+        """A kill before this offset and that time has been obeyed by the desk, or refused for good."""
         self._deployment = deployment(kafka)
         self._consumer = Consumer(kafka.consumer("reader"))
-        self._consumer.assign([TopicPartition(kafka.name(TOPIC_OF[KillSwitchPulled]), 0, OFFSET_BEGINNING)])
+        self._consumer.assign([TopicPartition(kafka.name(CONTROL), 0, OFFSET_BEGINNING)])
 
     def poll(self, book: Book, now: int) -> Iterator[Kill]:
         """Yield the kills of the last hour that the book's desk would obey. Never waits."""
         for message in self._consumer.consume(MAX_POLL_RECORDS, 0):
             command = None if message.error() else read_own(message, KillSwitchPulled)
             if command is None or command.key != book.name:
+                continue
+            if (message.offset() or 0) < self._end and command.occurred_at < self._decided_at:
                 continue
             written_at = min(now, message.timestamp()[1] * NS_PER_MS)
             if not now - MAX_AGE_NS <= command.occurred_at <= written_at + MAX_CLOCK_SKEW_NS:

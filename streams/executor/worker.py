@@ -124,7 +124,7 @@ class VenueExecutor:
         self._report(fenced, self._problem)
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
         self._health.running(PART)
-        with closing(fenced.new_orders()) as orders, closing(Kills(self._kafka)) as kills:
+        with closing(fenced.new_orders()) as orders, closing(Kills(self._kafka, book)) as kills:
             self._follow_settings(driver)
             while not stopping.is_set():
                 if self._registry.refresh():

@@ -12,6 +12,7 @@ from collections.abc import Set as AbstractSet
 import msgspec
 
 from quorum.agents.pipeline import Desk
+from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.files.trust import is_trusted
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
@@ -95,6 +96,8 @@ class Intake:
         self._accepted: dict[str, int] = {}
         """Identities of accepted events, each with a hash of its content, or 0 if that is unknown."""
         self._accepted_earlier: dict[str, int] = {}
+        self.running: Sequence[Book] = ()
+        """All running books, also those of other partitions. No further book may use their accounts."""
         self.set_books(books)
 
     def set_books(self, books: Sequence[Book], begun: Iterable[str] = (), retired: Collection[str] = ()) -> None:
@@ -176,6 +179,8 @@ class Intake:
         if record.topic not in TOPICS_OF[type(event)]:
             raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)
         if is_in_the_future(record.topic, event.observed_at, now):
+            if isinstance(event, Command) and event.signature:  # or anyone could send it again once its time has come
+                self.remember([identity_of(record.topic, "", event.id)])
             raise RefusedError(kind, "observed_at", "lies in the future", event.id)
         if isinstance(event, Command) and event.signature and self.deployment not in ("", event.deployment):
             raise RefusedError(kind, "deployment", "is another cluster or namespace than this one", event.id)
@@ -197,7 +202,7 @@ class Intake:
         if name in self._retired:
             raise RefusedError(kind, "book", f"{name} has been retired", event.id)
         if isinstance(event, BookChangeRequested):
-            _check_settings(event, name)
+            _check_settings(event, name, self.running)
             self._names.add(name)
         elif name not in self._names:
             raise RefusedError(kind, "book", f"there is no book {name}", event.id)
@@ -206,8 +211,8 @@ class Intake:
         return name
 
 
-def _check_settings(event: BookChangeRequested, name: str) -> None:
-    """Raise RefusedError if no book can run with the settings, or their code is not trusted here.
+def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Book]) -> None:
+    """Raise RefusedError if no book can run with the settings, their code is not trusted, or their account is taken.
 
     A desk cannot refuse them for that, because its answer must be the same on every machine.
     """
@@ -222,6 +227,10 @@ def _check_settings(event: BookChangeRequested, name: str) -> None:
         raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None
     if book.name != name:
         raise RefusedError("BookChangeRequested", "settings", f"are those of {book.name}, not of {name}", event.id)
+    if all(each.name != name or each.accounts != book.accounts for each in running) and (
+        reason := sharing_refusal(book, running)
+    ):
+        raise RefusedError("BookChangeRequested", "settings", reason, event.id)
 
 
 def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:

@@ -124,6 +124,7 @@ class Sequencer:
             book.name: self._start_times.get(book.name, self._start_time(book.name)) for book in assigned
         }
         self._refuses_for_all = bool(first_book) and partition_of(first_book) == self._partition
+        self._intake.running = books
         self._intake.set_books(books if self._refuses_for_all else assigned, self._journal.seqs, self._registry.retired)
 
     def _start_time(self, book: str) -> int:

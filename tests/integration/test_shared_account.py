@@ -14,6 +14,7 @@ from quorum.cli.live.control import NOT_YET
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
 from quorum.streams.executor.kills import Kills
 from quorum.streams.executor.topics import history
@@ -41,7 +42,7 @@ def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None
         obeyed.extend(kills.poll(book, now))
         return bool(obeyed)
 
-    with closing(Kills(kafka)) as kills:
+    with closing(Kills(kafka, book.name)) as kills:
         wait_for(has_obeyed)
     assert obeyed == [Kill(now - NS_PER_MIN)]
 
@@ -82,3 +83,17 @@ def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_p
         audit = session.command("audit", str(tmp_path / "run"))
         assert audit.returncode == 0, audit.stdout + audit.stderr
     assert '"rule":"invariant"' not in (tmp_path / "run/log/risk-decisions.jsonl").read_text()
+
+
+def test_a_restarted_executor_leaves_a_kill_to_a_desk_that_has_passed_it(kafka: Kafka) -> None:
+    book, now = parse_book(REAL_BOOK), time.time_ns()
+    publisher = Publisher(kafka)
+    for at in (now - 3 * NS_PER_MIN, now - NS_PER_MIN):
+        publisher.send(KillSwitchPulled(id=str(at), key="real", occurred_at=at, observed_at=at, operator="ann"))
+    passed = now - 2 * NS_PER_MIN
+    publisher.send(JournalProcessed(id="p", key="real", book="real", seq=9, occurred_at=passed, observed_at=passed))
+    publisher.confirm()
+    obeyed: list[Kill] = []
+    with closing(Kills(kafka, book.name)) as kills:
+        wait_for(lambda: bool(obeyed.extend(kills.poll(book, now)) or obeyed))  # type: ignore[func-returns-value]
+    assert obeyed == [Kill(now - NS_PER_MIN)]

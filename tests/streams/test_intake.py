@@ -260,3 +260,22 @@ def test_clamps_future_timestamps_while_the_clock_is_in_doubt() -> None:
     accepted = intake.accept(record(ahead), NOW, latest=ahead.observed_at)
     assert not isinstance(accepted, RecordRefused)
     assert accepted == (trade(), ["alpha"])
+
+
+def test_refuses_a_second_book_in_an_account_however_it_is_dated() -> None:
+    first, intake = with_account(book("first", "BTC/USD@x"), "first"), Intake([])
+    intake.running = [first]
+    assert "first already trades" in accept(intake, change("twin", settings_of(with_account(first, "twin"))))
+    assert accept(intake, change("first", settings_of(first), 1)) == ["first"]
+
+
+def test_a_signed_command_that_came_too_early_cannot_be_sent_again_later() -> None:
+    intake, later = Intake([book("a", "BTC/USD@x")]), NOW + 60 * NS_PER_S
+    early = replace(
+        sparse(BookPaused), key="a", book="", occurred_at=later, observed_at=later, signature="A" * 86 + "=="
+    )
+    refused = [intake.accept(record(early, "control", later), now) for now in (NOW, later)]
+    assert [isinstance(each, RecordRefused) and each.reason.split()[0] for each in refused] == [
+        "BookPaused.observed_at",
+        "BookPaused.id",
+    ]

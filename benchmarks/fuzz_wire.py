@@ -6,7 +6,7 @@ import gzip
 import socket
 import struct
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import cramjam
 from aiokafka.codec import lz4_encode, snappy_encode, zstd_encode
@@ -24,6 +24,8 @@ class Raw(NamedTuple):
     key: bytes | None = None
     headers: Sequence[tuple[bytes | None, bytes | None]] = ()
     timestamp_ms: int = -1
+    misframed: Literal["", "offset", "length"] = ""
+    """Claim an offset outside the batch, or state the value's length in a form that only the broker can read."""
 
 
 class Packing(NamedTuple):
@@ -74,7 +76,11 @@ def batch_of(records: Sequence[Raw], packing: Packing, producer: int | None = No
 
 def _record(record: Raw, index: int, first_ms: int) -> bytes:
     delta_ms = (record.timestamp_ms - first_ms + 2**63) % 2**64 - 2**63
-    head = [b"\0", _varint(delta_ms), _varint(index), _sized(record.key), _sized(record.value)]
+    value = _sized(record.value)
+    if record.misframed == "length":  # Java drops bit 33
+        value = _varint(len(record.value or b"") + 2**31) + (record.value or b"")
+    offset = 10**6 if record.misframed == "offset" else index
+    head = [b"\0", _varint(delta_ms), _varint(offset), _sized(record.key), value]
     headers = [_sized(name) + _sized(value) for name, value in record.headers]
     return _sized(b"".join([*head, _varint(len(headers)), *headers]))
 

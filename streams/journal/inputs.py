@@ -2,7 +2,8 @@
 
 Records that are on the inputs when reading begins, or when `extend_backlog` is called, form a backlog. Kafka returns
 partitions in any order, so their records are merged by `observed_at`. The backlog comes out in order as far as each
-partition is in order itself. A partition that runs ahead is paused, which bounds memory.
+partition is in order itself. A partition that runs ahead is paused, which bounds memory. One that cannot be read does
+not hold up the others.
 """
 
 from __future__ import annotations
@@ -19,11 +20,12 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
-from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.letters import Record
+from quorum.streams.kafka.reading import blocked
+from quorum.streams.kafka.records import report_skipped
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import CONTROL
 
@@ -34,7 +36,7 @@ MAX_HELD_BYTES = 2_000_000
 OVERHEAD_BYTES = 400
 """Memory that a record takes besides its value, in bytes."""
 IDLE_TIMEOUT_S = 30.0
-"""Seconds without new records after which an incomplete backlog is an error."""
+"""Seconds without new records after which a backlog goes on without the partitions that deliver none."""
 log = getLogger("quorum.inputs")
 _time = itemgetter(0)
 Position = tuple[int, ...]
@@ -56,6 +58,8 @@ class _Source(msgspec.Struct):
     """Newest time so far, in ns. It never goes back, so a partition keeps its order."""
     held_bytes: int = 0
     is_paused: bool = False
+    blocked_at: int = -1
+    """Offset at which it has stopped delivering. No backlog waits for it while `read` is there."""
 
 
 class Inputs:
@@ -123,7 +127,7 @@ class Inputs:
         self._update_incomplete()
 
     def _update_incomplete(self) -> None:
-        self._incomplete = [source for source in self._sources.values() if source.read < source.end]
+        self._incomplete = [each for each in self._sources.values() if each.blocked_at != each.read < each.end]
         self._received_at = time.monotonic()
 
     @property
@@ -173,16 +177,20 @@ class Inputs:
             self._received_at = time.monotonic()
         self._incomplete = [source for source in self._incomplete if source.read < source.end]
         if self._incomplete and time.monotonic() - self._received_at > IDLE_TIMEOUT_S:
-            silent = min(self._incomplete, key=lambda source: source.latest).at
-            raise KafkaError(
-                f"no records from {silent.topic}/{silent.partition} for {IDLE_TIMEOUT_S:g} s; check the broker"
-            )
+            self.current_ends()  # raises if the broker is at fault
+            for source in self._incomplete:
+                if not source.is_paused:
+                    source.blocked_at = source.read
+                    log.error(blocked(source.at.topic, source.at.partition, source.read))
+            self._update_incomplete()
 
     def _add(self, messages: Sequence[Any]) -> None:
         """Hold the records, each with the time by which it is merged."""
-        sources, hold = self._sources, self._held.append
+        sources, hold, sought = self._sources, self._held.append, set[int]()
         for message in messages:
             source, offset = sources[message.topic(), message.partition()], message.offset()
+            if sought and id(source) in sought:
+                continue
             if (error := message.error()) is not None:
                 if error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
                     raise KafkaException(error)
@@ -190,6 +198,11 @@ class Inputs:
                 continue
             if offset < source.read:
                 continue  # redelivered after a pause
+            if offset > source.read and offset >= self._consumer.get_watermark_offsets(source.at, cached=True)[1]:
+                report_skipped(message, "a record with a false offset")  # the broker does not check those in a batch
+                self._step_over(source)
+                sought.add(id(source))
+                continue
             source.read = offset + 1
             value, written_ms = message.value(), message.timestamp()[1]
             head = head_of(value)
@@ -200,6 +213,12 @@ class Inputs:
                 source.latest = at if at <= limit else max(source.latest, limit)
             source.held_bytes += size_of(value)
             hold((source.latest, Record(source.topic, source.at.partition, offset, written_ms, value), head, source))
+
+    def _step_over(self, source: _Source) -> None:
+        """Read on from the next offset. A seek would fail once the client has run past the partition's end."""
+        source.read += 1
+        self._consumer.incremental_unassign([source.at])
+        self._consumer.incremental_assign([TopicPartition(source.at.topic, source.at.partition, source.read)])
 
     def _pause_and_resume(self) -> None:
         pause = [

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
+from logging import getLogger
 from typing import cast
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
@@ -12,17 +13,55 @@ from confluent_kafka import KafkaError as Code
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import position_of, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL, PROGRESS, Position
 
 TIMEOUT_S = 30.0
+SILENCE_S = 15.0
 RETRY_S = 0.1
 LEADERLESS = (Code.NOT_LEADER_FOR_PARTITION, Code.LEADER_NOT_AVAILABLE, Code.UNKNOWN_TOPIC_OR_PART)
 MIN_BLOCK_OFFSETS = 64
 """Offsets searched first for the newest record. Each further block is eight times larger, up to `MAX_BLOCK_OFFSETS`."""
 MAX_BLOCK_OFFSETS = 4096
 """Maximum number of offsets per block. A whole block is held in memory."""
+log = getLogger("quorum.reading")
+
+
+def blocked(topic: str, partition: int, offset: int) -> str:
+    """Return the sentence about a partition that has records and delivers none."""
+    advice = "check the broker and, if it works, see docs/runbook/lost-topic.md"
+    return f"no records from {topic}/{partition} after offset {offset}; {advice}"
+
+
+def read_to_end(kafka: Kafka, consumer: Consumer, starts: Mapping[tuple[str, int], int]) -> Iterator[list[Message]]:
+    """Assign partitions at these offsets, and yield the consumer's records until each has been read to its end.
+
+    The consumer must report the ends of partitions. A partition that stays silent although the broker answers is
+    logged and left behind, so that it hides no other. Raises KafkaError if the cluster fails.
+    """
+    unfinished = {(kafka.name(topic), n): at for (topic, n), at in starts.items()}
+    consumer.incremental_assign([TopicPartition(*place, at) for place, at in unfinished.items()])
+    until = time.monotonic() + SILENCE_S
+    while unfinished:
+        messages, before = consumer.consume(1_000, RETRY_S / 2), dict(unfinished)
+        for message in messages:
+            place, error = (message.topic() or "", message.partition() or 0), message.error()
+            if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name
+                raise KafkaError(f"Kafka at {kafka.bootstrap}: {place[0]}/{place[1]}: {error.str()}")
+            if error is not None:
+                unfinished.pop(place, None)
+            elif place in unfinished:
+                unfinished[place] = max(unfinished[place], (message.offset() or 0) + 1)
+        yield [message for message in messages if message.error() is None]
+        if unfinished != before:
+            until = time.monotonic() + SILENCE_S
+        elif time.monotonic() > until:
+            bounds_of(kafka, starts)  # raises if the broker is at fault
+            for place, at in unfinished.items():
+                log.warning(blocked(*place, at))
+            return
 
 
 def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None) -> Iterator[Message]:
@@ -33,9 +72,7 @@ def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | N
         while end is None or start < end:
             message = consumer.poll(TIMEOUT_S)
             if message is None:
-                raise KafkaError(
-                    f"no records from {kafka.name(topic)}/{partition} for {TIMEOUT_S:g} s; check the broker"
-                )
+                raise KafkaError(blocked(kafka.name(topic), partition, start))
             error = message.error()
             if error is not None:
                 if error.code() == Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it

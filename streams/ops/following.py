@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from logging import getLogger
 from operator import attrgetter
 
-from confluent_kafka import Consumer, Message, TopicPartition
+from confluent_kafka import Consumer, Message
 from confluent_kafka import KafkaError as Code
 from msgspec.structs import replace
 
@@ -36,7 +36,7 @@ from quorum.schemas.events.operations import (
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import TIMEOUT_S, read_back
+from quorum.streams.kafka.reading import read_back, read_to_end
 from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import (
@@ -101,10 +101,14 @@ class Follower:
         starts, skipped = self._starts()
         self._skipped = {book: seq for position in skipped.values() for book, seq in position.seqs.items()}
         self._journaled.update(self._skipped)
-        for messages in self._read_to_end({place: at for place, at in starts.items() if place[0] != JOURNAL}):
+        for messages in read_to_end(
+            self._kafka, self._consumer, {place: at for place, at in starts.items() if place[0] != JOURNAL}
+        ):
             self._sort(messages)
         self._add_skipped_inputs(skipped)
-        for messages in self._read_to_end({place: at for place, at in starts.items() if place[0] == JOURNAL}):
+        for messages in read_to_end(
+            self._kafka, self._consumer, {place: at for place, at in starts.items() if place[0] == JOURNAL}
+        ):
             self.apply(messages)
         for book, timeline in list(self.timelines.items()):
             try:
@@ -223,18 +227,6 @@ class Follower:
                         inputs[book].append(event)
         for book, events in inputs.items():
             self._pending[book] += list(_positioned(events, self._pending[book], self._skipped[book]))
-
-    def _read_to_end(self, starts: Mapping[Place, int]) -> Iterator[list[Message]]:
-        """Begin to follow partitions, and yield records until each of them has been read to its end."""
-        name = self._kafka.name
-        self._consumer.incremental_assign([TopicPartition(name(topic), n, at) for (topic, n), at in starts.items()])
-        unfinished = {(name(topic), n) for topic, n in starts}
-        while unfinished:
-            messages = self._consumer.consume(1_000, POLL_S) or self._consumer.consume(1, TIMEOUT_S)
-            if not messages:
-                raise KafkaError(f"Kafka at {self._kafka.bootstrap}: no records for {TIMEOUT_S:g} s; check the broker")
-            unfinished -= {(each.topic(), each.partition()) for each in messages if self._is_end(each)}
-            yield [each for each in messages if each.error() is None]
 
     def _is_end(self, message: Message) -> bool:
         error = message.error()

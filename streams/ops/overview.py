@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Self, get_args
 
 from confluent_kafka import Consumer, Message, TopicPartition
@@ -42,6 +43,7 @@ from quorum.schemas.events.operations import AlertRaised, ExecutorReported, Jour
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import TOPICS, TOPICS_OF
 from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import read_to_end
 from quorum.streams.kafka.records import header_of, position_of, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILL_TOPICS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
@@ -297,13 +299,16 @@ class Watcher:
             starts[place] = min(at, starts[place])
         settings = {place: starts.pop(place) for place in places if place[0] == BOOKS}
         for each in (settings, starts):
-            for topic, message in _read_to_end(self._kafka, self._consumer, self._names, each):
-                self._process(topic, message)
+            for message in self._read(self._consumer, each):
+                self._process(self._names[message.topic() or ""], message)
         self._read_journal_ends()
         return self
 
     def __exit__(self, *_: object) -> None:
         self._consumer.close()
+
+    def _read(self, consumer: Consumer, starts: Mapping[tuple[str, int], int]) -> Iterator[Message]:
+        return chain.from_iterable(read_to_end(self._kafka, consumer, starts))
 
     def _since_yesterday(self) -> dict[tuple[str, int], int]:
         """Return the offsets at which yesterday's `portfolio` records begin.
@@ -328,7 +333,7 @@ class Watcher:
         oldest: dict[int, int] = {}
         consumer = _consumer(self._kafka)
         try:
-            for _, message in _read_to_end(self._kafka, consumer, self._names, orders):
+            for message in self._read(consumer, orders):
                 oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
             queries = [TopicPartition(self._kafka.name(topic), *at) for topic in FILL_TOPICS for at in oldest.items()]
             found = consumer.offsets_for_times(queries, TIMEOUT_S) if queries else []
@@ -369,7 +374,7 @@ class Watcher:
             return
         consumer = _consumer(self._kafka)
         try:
-            for _, message in _read_to_end(self._kafka, consumer, self._names, starts):
+            for message in self._read(consumer, starts):
                 if (position := position_of(message)) is not None:
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
         finally:
@@ -378,23 +383,3 @@ class Watcher:
 
 def _consumer(kafka: Kafka) -> Consumer:
     return Consumer(kafka.consumer("watcher", enable_partition_eof=True) | {"auto.offset.reset": "earliest"})
-
-
-def _read_to_end(
-    kafka: Kafka, consumer: Consumer, names: Mapping[str, str], starts: Mapping[tuple[str, int], int]
-) -> Iterator[tuple[str, Message]]:
-    """Yield the records of partitions from these offsets to their current ends. Raises KafkaError if none arrive."""
-    consumer.incremental_assign([TopicPartition(kafka.name(topic), n, at) for (topic, n), at in starts.items()])
-    unfinished = set(starts)
-    while unfinished:
-        messages = consumer.consume(10_000, 0.05) or consumer.consume(1, TIMEOUT_S)
-        if not messages:
-            raise KafkaError(f"Kafka at {kafka.bootstrap}: no records for {TIMEOUT_S:g} s; check the broker")
-        for message in messages:
-            topic, error = names[message.topic() or ""], message.error()
-            if error is None:
-                yield topic, message
-            elif error.code() == Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
-                unfinished.discard((topic, message.partition() or 0))
-            else:
-                raise KafkaError(f"Kafka at {kafka.bootstrap}: {topic}/{message.partition()}: {error.str()}")

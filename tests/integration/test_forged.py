@@ -18,11 +18,15 @@ from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.topics import TOPICS
+from quorum.streams.journal import inputs
 from quorum.streams.journal.writer import Journal
+from quorum.streams.kafka import reading
 from quorum.streams.kafka.reading import newest_position, read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, DEAD_LETTERS, JOURNAL, ORDERS, PROGRESS
+from quorum.streams.kafka.wire import BOOKS, CONTROL, DEAD_LETTERS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.streams.ops.operators import public_key
+from quorum.streams.ops.overview import Watcher
 from quorum.streams.paper.executor import PaperExecutor
 from tests.agents.builders import make_book
 from tests.integration import test_desk, test_executor
@@ -115,3 +119,28 @@ def test_a_writer_of_dead_letters_cannot_fence_the_sequencer(kafka: Kafka) -> No
             journal.offsets = {"ticks": {"0": offset}}
             journal.write([], [sparse(RecordRefused)])
     wait_for(lambda: newest_position(kafka, 0).offsets == {"ticks": {"0": 4}})
+
+
+def test_a_misframed_record_holds_up_no_other_partition(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inputs, "IDLE_TIMEOUT_S", 3.0)
+    monkeypatch.setattr(reading, "SILENCE_S", 3.0)
+    wait_for_leaders(kafka)
+    now_ms = time.time_ns() // 1_000_000
+    with closing(RawProducer(kafka.bootstrap)) as attacker:
+        for partition, fault in enumerate(("length", "offset")):
+            for record in (Raw(b"false", timestamp_ms=now_ms, misframed=fault), Raw(b"next", timestamp_ms=now_ms)):  # type: ignore[arg-type]
+                assert attacker.send(kafka.name(PAPER_FILLS), partition, [record])
+    pause = replace(sparse(BookPaused), occurred_at=now_ms * 1_000_000, observed_at=now_ms * 1_000_000)
+    forge(kafka, CONTROL, 0, encode(pause))
+    read: set[tuple[str, int, bytes | None]] = set()
+
+    def has_caught_up() -> bool:
+        read.update((record.topic, record.partition, record.value) for record, _ in reader.poll(0.1))
+        return len(read) > 1 and not reader.is_behind
+
+    topics = [topic for topic in TOPICS if topic.name in (PAPER_FILLS, CONTROL)]
+    with closing(inputs.Inputs(kafka, topics, {}, "earliest")) as reader:
+        wait_for(has_caught_up)
+    assert read == {(CONTROL, 0, encode(pause)), (PAPER_FILLS, 1, b"next")}
+    with Watcher(kafka):  # what `quorum status` and `quorum control` read
+        pass

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from quorum.agents.series import exact
 from quorum.agents.series.evaluate import USER_FILE
+from quorum.strategies.ordering import known_keys, sort
 from quorum.strategies.purity import RECURSION
 
 MAX_TURNS = 100_000
@@ -39,7 +40,8 @@ class _Budget(threading.local):
 
     def enter(self) -> None:
         """Start counting again if Quorum has called the function that asks. Raises ValueError if it called itself."""
-        if not _getframe(2).f_code.co_filename.startswith(USER_FILE):
+        called_by = _getframe(2).f_code
+        if not called_by.co_filename.startswith(USER_FILE) and called_by is not known_keys.__code__:
             self.left = MAX_NESTED_TURNS
             return
         own, caller = _getframe(1).f_code, _getframe(1).f_back
@@ -71,6 +73,7 @@ HOOKS = {
     "__plain__": plain,
     "__power__": exact.power,
     "__record__": NamedTuple,
+    "__sort__": sort,
     "__spend__": _budget.spend,
     "__turn__": _turn,
 }
@@ -104,6 +107,8 @@ def guarded_file(tree: ast.Module) -> ast.Module:
         match node:
             case ast.ClassDef():
                 node.bases = [name_of("__record__")]
+            case ast.Call(func=ast.Attribute(attr="sort", value=values)):
+                node.func, node.args = name_of("__sort__"), [values, *node.args]
             case ast.FormattedValue() | ast.AugAssign(op=ast.Mod()):
                 node.value = call_of("__plain__", node.value)
             case ast.BinOp(op=ast.Mod()) if not isinstance(node.right, ast.Constant):

@@ -18,6 +18,7 @@ from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.evaluate import USER_FILE, described
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
+from quorum.strategies import ordering
 from quorum.strategies.guards import HOOKS, MAX_TURNS, TOO_LONG, guarded_file, plain
 from quorum.strategies.purity import STATE, problems
 
@@ -73,12 +74,15 @@ IMPORTS = {
 """All that a strategy file can import."""
 MODULES = {name: _module(name, contents) for name, contents in IMPORTS.items()}
 BUILTINS = {
-    **_picked(builtins, "abs all any bool dict divmod enumerate float len list max min reversed sorted"),
+    **_picked(builtins, "abs all any bool dict divmod enumerate float len list reversed"),
     **_picked(builtins, "tuple zip Exception RuntimeError ValueError __build_class__"),
     "int": exact.whole,
+    "max": ordering.highest,
+    "min": ordering.lowest,
     "pow": exact.power,
     "range": _range,
     "round": _round,
+    "sorted": ordering.ordered,
     "str": _text,
     "sum": exact.total,
     "__import__": _import,

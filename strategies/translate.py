@@ -24,6 +24,7 @@ from quorum.agents.series.graph import Wanted, is_record
 from quorum.jit import numba
 from quorum.strategies.guards import assignment, call_of, guarded, name_of
 from quorum.strategies.load import BUILTINS, MODULES, definition_of
+from quorum.strategies.ordering import highest, lowest
 
 INNER: dict[str, Any] = {"no_cpython_wrapper": True, "no_cfunc_wrapper": True}
 """For functions that only compiled code calls: they compile sooner without an entry for Python."""
@@ -94,7 +95,7 @@ class Translator:
             module = ModuleType("math")
             vars(module).update({name: self._value(each) for name, each in vars(value).items()})
             return module
-        return self.twin(value) if isinstance(value, FunctionType) else value
+        return self.twin(value) if isinstance(value, FunctionType) and value not in (highest, lowest) else value
 
 
 def _tree_of(function: FunctionType, *, is_users: bool) -> ast.FunctionDef:
@@ -197,6 +198,32 @@ def _compiled_answer(value: Any, last: Any) -> Any:
     if getattr(value, "instance_class", None) is Wanted:
         return lambda value, last: value
     return lambda value, last: Wanted(value * 1.0, 0.0, 0.0, 0.0, 0.0, NO_TERMS)
+
+
+def _compile_extreme(function: Any, pick: Any) -> None:
+    """Give `highest` or `lowest` its compiled forms: for one sequence, and for several numbers."""
+
+    def of_sequence(*values: Any) -> Any:
+        if len(values[0]) == 0:
+            raise ValueError("the sequence is empty")
+        best = values[0][0]
+        for value in values[0]:
+            best = function(best, value)
+        return best
+
+    def of_two(*values: Any) -> Any:
+        first, second = values
+        return pick(second if first != first else first, first if second != second else second)  # noqa: PLR0124
+
+    def of_more(*values: Any) -> Any:
+        return function(function(values[0], values[1]), *values[2:])
+
+    forms = {1: of_sequence, 2: of_two}
+    overload(function, strict=False)(lambda *values: forms.get(len(values), of_more))
+
+
+_compile_extreme(highest, max)
+_compile_extreme(lowest, min)
 
 
 def checked(record: Any, kind: type) -> Any:

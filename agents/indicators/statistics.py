@@ -69,15 +69,15 @@ def _beta(bar: Bar, last: float, ys: Sequence[float], xs: Sequence[float], varia
 
 @formula
 def rank(of: Any) -> Any:
-    """Place of this instrument among those that have a value: 1 for the highest. Ties go by the book's order."""
+    """Place of this instrument among those that have a value: 1 for the highest. Equal values share a place."""
     return _rank(across(of))
 
 
 @indicator
 def _rank(bar: Bar, last: float, values: Sequence[float]) -> float:
     own, place = values[bar.instrument], 1.0
-    for k, value in enumerate(values):
-        if value > own or (value == own and k < bar.instrument):
+    for value in values:
+        if value > own:
             place += 1.0
     return place
 

@@ -139,6 +139,7 @@ def aligned(bars: Floats, forming: Floats, bar_s: int) -> Floats:
     """Return the bars in steps of all instruments, so that a rule never compares a new price with an old one.
 
     A step is taken once all its bars are in, or else when a later bar arrives. A late bar counts towards the next step.
+    Nobody waits for an instrument's first bar, so that one gets a step of its own if it comes just after the others.
     """
     table, n = np.empty(((len(bars) + 1) * len(forming), WIDTH)), 0
     for i in range(len(bars)):
@@ -148,8 +149,11 @@ def aligned(bars: Floats, forming: Floats, bar_s: int) -> Floats:
             newest, done = max(newest, forming[other, TIME]), max(done, forming[other, DONE_UNTIL])
         if newest and done <= newest < start:
             n, done = finish_all(forming, table, n, bars[i, ROW], newest, bar_s), newest + bar_s
+        has_joined_late = not forming[k, CLOSE] and newest == start < done
         extend(forming, k, prices_of(bars, i), start)
         forming[k, TIME] = max(start, forming[k, TIME])
+        if has_joined_late:
+            n = finish(forming, k, table, n, bars[i, ROW], float(n))
         is_complete = start >= done
         for other in range(len(forming)):
             if forming[other, TIME] != start and (forming[other, CLOSE] or not done):

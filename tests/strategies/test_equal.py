@@ -78,7 +78,7 @@ def test_compiled_code_writes_the_same_log_without_the_interpreter(monkeypatch: 
 @pytest.mark.slow
 def test_compiled_code_fails_on_the_same_bar_with_the_same_words() -> None:
     faults = ["1 / (bar.hour - 3)", "closes[5]", "math.sqrt(-1)", "int(math.nan)", "2", "Want(1, stop=0)"]
-    faults += ("max(math.nan, 1.0)", "min(math.nan, 1.0)", "min((math.nan, 1.0))")
+    faults += ("max(math.nan, 2)", "min(math.nan, 3.0, 2)", "min((math.nan, 2.0))", "max(math.nan, math.nan)")
     body = "".join(f"if bar.hour == 3 and fault == {n}: return {each}\n" for n, each in enumerate(faults))
     code = rule_file(body + "return min(0.0, math.nan)", "closes=window(2), fault=0")
     assert compiling(code) == ""

@@ -109,7 +109,7 @@ def test_every_indicator_compiles_to_the_same_bits() -> None:
 def test_instruments_are_ranked_averaged_and_paired() -> None:
     graph = table_graph({"rank": ta.rank(ta.close), "mean": ta.market_mean(ta.close), "other": ta.other()}, "abcd", 60)
     table = Interpreter(graph)(in_step(chart(2), chart(5), chart(2)), graph.initial()).table
-    np.testing.assert_array_equal(table[:, SHOWN:], [[2, 3, 5], [1, 3, 2], [3, 3, np.nan]])
+    np.testing.assert_array_equal(table[:, SHOWN:], [[2, 3, 5], [1, 3, 2], [2, 3, np.nan]])
 
 
 @pytest.mark.parametrize(

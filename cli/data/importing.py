@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import pairwise
@@ -46,7 +47,6 @@ Texts; use --check to see the report without writing anything:
   quorum import tweets tweets.jsonl.gz --key BTC --source some_account --into archive --check
   quorum import news news.jsonl --key BTC --into archive --json
 """
-CHECK_FAILED = 1
 INTERRUPTED = 130
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
@@ -84,8 +84,8 @@ def import_(
     columns: Annotated[str, typer.Option(help="Column names of a CSV without a header: ts,open,…")] = "",
     interval: Annotated[str, typer.Option(help="Bar length: 15s, 1m, 4h, 1d.")] = "",
     time_is: Annotated[
-        Literal["open", "close"], typer.Option(help="Whether a bar's time is its open or its close.")
-    ] = "open",
+        Literal["auto", "open", "close"], typer.Option(help="Whether a bar's time is its open or its close.")
+    ] = "auto",
     time_unit: Annotated[
         Literal["auto", "iso", "s", "ms", "us", "ns"], typer.Option(help="Unit of the times.")
     ] = "auto",
@@ -93,7 +93,8 @@ def import_(
     tz: Annotated[str, typer.Option(help="Time zone of times without one: America/New_York. Default: UTC.")] = "",
     key: Annotated[str, typer.Option(help="Subject of the texts: BTC. Default: each row's symbol.")] = "",
     source: Annotated[str, typer.Option(help="Author or publisher of texts without one.")] = "",
-    symbol: Annotated[str, typer.Option(help="Symbol to import from a recording with several.")] = "",
+    symbol: Annotated[str, typer.Option(help="Symbols to take from a file with several: FB,META.")] = "",
+    decimal: Annotated[Literal[".", ","] | None, typer.Option(help="Decimal mark, if 1,234 could be either.")] = None,
     clock_skew: ClockSkew = "auto",
     delay_ms: Annotated[
         int, typer.Option(help="Delay from event to receipt, if the source doesn't record it.", min=0)
@@ -101,7 +102,7 @@ def import_(
     keep_suspicious: Annotated[bool, typer.Option("--keep-suspicious", help="Keep trades that LEAN flags.")] = False,
     start: Annotated[str | None, typer.Option("--from", help="Start, UTC: 2017-03-01.")] = None,
     end: Annotated[str | None, typer.Option("--to", help="End, UTC, exclusive.")] = None,
-    strict: Annotated[bool, typer.Option("--strict", help="Skip files with dropped rows; exit 1.")] = False,
+    max_lost_pct: Annotated[float, typer.Option(help="Share of a file's rows that may be lost.", min=0, max=100)] = 1.0,
     check: Annotated[bool, typer.Option("--check", help="Report only; write nothing.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print each report as a line of JSON.")] = False,
 ) -> None:
@@ -109,8 +110,8 @@ def import_(
 
     The report counts dropped rows, duplicates, gaps, outliers and clock skew; it is printed, and saved as JSON in the
     archive's `_reports` folder. Importing a file again replaces its earlier import. All files of one command should
-    come from the same recorder. Empty files are skipped; an unreadable file ends the command, but files reported before
-    it stay imported.
+    come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
+    many rows or mix symbols, or if an option has no effect.
     """
     from quorum.cli.span import parse_time
     from quorum.connectors.importers.settings import Settings, parse_interval
@@ -127,21 +128,21 @@ def import_(
         time_unit=time_unit,
         time_format=time_format,
         time_is=time_is,
+        decimal=decimal or "",
         tz=tz,
         interval_ns=parse_interval(interval) if interval else 0,
         clock_skew_ms=_skew(clock_skew),
         delay_ms=delay_ms,
         keep_suspicious=keep_suspicious,
+        max_lost_pct=max_lost_pct,
         start_ns=parse_time(start),
         end_ns=parse_time(end),
     )
-    dropped = _import(paths, into, settings, dry=check, strict=strict, as_json=as_json)
-    if strict and dropped:
-        raise typer.Exit(CHECK_FAILED)
+    _import(paths, into, settings, dry=check, as_json=as_json)
 
 
-def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, strict: bool, as_json: bool) -> int:
-    """Import the files, print each report as it is ready, and return the number of dropped rows."""
+def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:
+    """Import the files, and print each report as it is ready."""
     import msgspec
 
     from quorum.cli.console import Console
@@ -152,7 +153,7 @@ def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, str
     reports: list[Report] = []
     try:
         with _progress(files) as progress:
-            for report in import_files(files, into, settings, dry=dry, strict=strict, progress=progress):
+            for report in import_files(files, into, settings, dry=dry, progress=progress):
                 reports.append(report)
                 if as_json:
                     sys.stdout.write(msgspec.json.encode(report).decode() + "\n")
@@ -160,7 +161,7 @@ def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, str
                     console.print(_line(report), highlight=False)
                 else:
                     console.print(_table(report))
-                    _print_fate(console, report, into, dry=dry, strict=strict)
+                    _print_fate(console, report, into, dry=dry)
                 if report.rows_read and not report.rows_kept and not report.rows_outside:
                     raise ArchiveError(f"{report.source}: contains no valid rows; nothing was written")
     except KeyboardInterrupt:
@@ -169,8 +170,9 @@ def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, str
     for warning in (*_warnings(reports), *_mixed_lengths(reports, into)):
         sys.stderr.write(f"quorum: warning: {warning}\n")
     if len(files) > MAX_TABLES and not as_json:
+        for note, count in Counter(note for report in reports for note in report.notes).most_common(2 * MAX_NAMED):
+            console.print(f"note on {count:,} of the files: {note}", highlight=False)
         console.print(_sum(reports, into, dry=dry), highlight=False)
-    return sum(report.rows_dropped for report in reports)
 
 
 def _files(paths: list[Path]) -> list[Path]:
@@ -279,13 +281,11 @@ def _sum(reports: list[Report], into: Path, *, dry: bool) -> str:
     return f"{len(reports):,} sources: {imported:,} rows kept, {dropped:,} dropped; {where}"
 
 
-def _print_fate(console: Console, report: Report, into: Path, *, dry: bool, strict: bool) -> None:
+def _print_fate(console: Console, report: Report, into: Path, *, dry: bool) -> None:
     if dry:
         message = "checked only: nothing was written"
     elif not report.rows_kept:
         message = "no rows were kept: nothing was written"
-    elif strict and report.dropped:
-        message = "rows were dropped and --strict is set: nothing was written"
     else:
         message = f"{report.files:,} {'file' if report.files == 1 else 'files'} in {into}"
     console.print(message, highlight=False)

@@ -4,7 +4,7 @@ unreadable values.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import numpy as np
 import pyarrow as pa
@@ -34,6 +34,8 @@ class Batch:
     """Whether the source has the time at which each event occurred. If not, the time of receipt is used."""
     numbered: bool = True
     """Whether the source numbers its rows. If not, `number` is null and derived from the time."""
+    used: set[str] = field(default_factory=set)
+    """Fields of `Settings` that the reader had a use for; see `check_used`."""
 
 
 def set_column(table: pa.Table, name: str, column: object) -> pa.Table:

@@ -95,7 +95,9 @@ def read_binance(path: Path, settings: Settings, report: Report, progress: Progr
         if matching:
             current.kind, current.keys = kind, [instrument]
             current.rows_read = len(matching) + current.rows_dropped
-            yield make(matching, instrument, current)
+            batch = make(matching, instrument, current)
+            batch.used, current.symbol = {"symbol"}, printable(symbol)
+            yield batch
             current = _copy(report)
 
 

@@ -5,20 +5,24 @@ files.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
+import pyarrow as pa
 
 from quorum.connectors.archive.folders import TOPIC_FOLDERS, source_digest
+from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.wholefile import atomic_write
-from quorum.connectors.importers.report import Report
-from quorum.connectors.store.protocol import FolderStore
+from quorum.connectors.importers.report import Report, printable
+from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 
 REPORTS = "_reports"
 """Folder of the archive with the import reports. Readers skip it."""
+UNMODELED = "_unmodeled"
+"""Folder with a copy of each report that has `Report.unmodeled`, so that a replay need not read all the others."""
 
 
 class PreviousImports:
@@ -44,12 +48,33 @@ class PreviousImports:
         reports = [each for known in self._reports_of("bars").values() for each in known.values()]
         return [(key, report.interval_ns) for report in reports for key in report.keys if report.interval_ns]
 
+    def bars_besides(self, replacing: Sequence[Report]) -> dict[str, list[Report]]:
+        """Return, by instrument, the reports of the sources of bars that stay when these are imported."""
+        gone = {name_of(each) for report in replacing for each in (report, *self.versions_of(report))}
+        staying = defaultdict(list)
+        for known in self._reports_of("bars").values() if replacing else ():
+            for each in known.values():
+                if each.keys and name_of(each) not in gone:
+                    staying[each.keys[0]].append(each)
+        return staying
+
+    def tables(self, report: Report, columns: list[str]) -> Iterator[pa.Table]:
+        """Yield some columns of each file of a source."""
+        for key in sorted(self._files_of(report.kind)[_file_name(report)]):
+            try:
+                yield read_parquet((self._root / key).read_bytes(), self._root / key, columns)
+            except (OSError, pa.ArrowException):
+                raise ArchiveError(f"{self._root / key}: cannot be read; remove it") from None
+
     def save(self, report: Report, files: Sequence[str]) -> None:
         """Write a source's report, and delete those of its files that are not in `files`."""
         path = self._path(report)
-        path.parent.mkdir(exist_ok=True)
-        with atomic_write(path) as part:
-            part.write_bytes(msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n")
+        copy = self._root / UNMODELED / path.name
+        copy.unlink(missing_ok=True)
+        for each in (path, copy) if report.unmodeled else (path,):
+            each.parent.mkdir(exist_ok=True)
+            with atomic_write(each) as part:
+                part.write_bytes(msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n")
         self._reports_of(report.kind)[report.path][path] = report
         self._delete_files(report, files)
 
@@ -58,10 +83,11 @@ class PreviousImports:
         self._delete_files(report, ())
         path = self._path(report)
         path.unlink()
+        (self._root / UNMODELED / path.name).unlink(missing_ok=True)
         del self._reports_of(report.kind)[report.path][path]
 
     def _delete_files(self, report: Report, retained: Sequence[str]) -> None:
-        files, name = self._files_of(report.kind), f"{report.kind}-{source_digest(name_of(report))}.parquet"
+        files, name = self._files_of(report.kind), _file_name(report)
         for key in sorted(files[name] - set(retained)):
             self._store.delete(key)
         files[name] = set(retained)
@@ -90,6 +116,19 @@ class PreviousImports:
             for listed in self._store.list(f"{TOPIC_FOLDERS[kind]}/"):
                 known[listed.key.rpartition("/")[2]].add(listed.key)
         return self._files[kind]
+
+
+def unmodeled_reports(store: Store) -> Iterator[Report]:
+    """Yield the reports of an archive that a replay must know. Raises ArchiveError."""
+    for listed in store.list(f"{UNMODELED}/"):
+        try:
+            yield msgspec.json.decode(store.get(listed.key) or b"", type=Report)
+        except UNREADABLE:
+            raise ArchiveError(f"{store.where}: {printable(listed.key)} is not an import report; remove it") from None
+
+
+def _file_name(report: Report) -> str:
+    return f"{report.kind}-{source_digest(name_of(report))}.parquet"
 
 
 def name_of(report: Report) -> str:

@@ -12,9 +12,9 @@ import pyarrow.compute as pc
 from quorum.connectors.archive.columns import Columns, Mask, faults
 from quorum.connectors.archive.folders import MARKET_KINDS, SCHEMAS
 from quorum.connectors.importers.batch import Batch, set_column
-from quorum.connectors.importers.measures import measure
+from quorum.connectors.importers.measures import measure, note_negative
 from quorum.connectors.importers.raw import ROW
-from quorum.connectors.importers.report import Report, utc
+from quorum.connectors.importers.report import CONFLICT, DUPLICATE, Report, utc
 from quorum.connectors.importers.settings import Settings
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
@@ -28,10 +28,11 @@ def examine(batch: Batch, settings: Settings) -> pa.Table:
     Dropped and counted: rows with missing or impossible values, exact duplicates, and all but the first of different
     rows with the same id. Sorted and counted: rows out of order. Kept and counted: gaps and outliers.
     """
-    table = _within(_without_nulls(batch), settings, batch.report)
+    table = _without_nulls(batch, _within(batch.table, settings, batch.report))
     table = _sorted(table, batch.report)
     if batch.kind in MARKET_KINDS and not batch.numbered:
         table = set_column(table, "number", _numbers(table))
+    note_negative(batch, table)
     check = _without_bad_texts if batch.kind in _NAMED else _without_faults
     table = check(batch, table)
     table = _without_duplicates(batch, table)
@@ -51,8 +52,7 @@ def _drop(report: Report, table: pa.Table, bad: Mask, name: str, reason: str) ->
     return table.filter(pa.array(~bad))
 
 
-def _without_nulls(batch: Batch) -> pa.Table:
-    table = batch.table
+def _without_nulls(batch: Batch, table: pa.Table) -> pa.Table:
     for name in SCHEMAS[batch.kind].names:
         if name != "number" or batch.numbered:
             missing = table[name].is_null().to_numpy()
@@ -61,13 +61,14 @@ def _without_nulls(batch: Batch) -> pa.Table:
 
 
 def _within(table: pa.Table, settings: Settings, report: Report) -> pa.Table:
-    """Drop rows that were observed outside the requested time."""
-    at = table["observed_at"].to_numpy()
+    """Drop rows that were observed outside the requested time. Those without a time stay."""
+    at = pc.fill_null(table["observed_at"], 0).to_numpy()
     inside = np.ones(len(at), np.bool_)
     if settings.start_ns is not None:
         inside &= at >= settings.start_ns
     if settings.end_ns is not None:
         inside &= at < settings.end_ns
+    inside |= table["observed_at"].is_null().to_numpy()
     report.rows_outside = int(np.count_nonzero(~inside))
     return table.filter(pa.array(inside)) if report.rows_outside else table
 
@@ -140,11 +141,11 @@ def _without_duplicates(batch: Batch, table: pa.Table) -> pa.Table:
     first = np.repeat(order[starts], np.diff([*starts, len(order)]))  # the first row with the same id, for each row
     is_duplicate = np.concatenate(([False], same))
     duplicate, original = order[is_duplicate], first[is_duplicate]
-    equal = _equal_rows(table, duplicate, original)
+    equal = _equal_rows(batch.kind, table, duplicate, original)
     rows = table[ROW].to_numpy()
     for selected, reason in (
-        (equal, "exact duplicate of an earlier row"),
-        (~equal, "same id as an earlier row but other values; the first is kept"),
+        (equal, DUPLICATE),
+        (~equal, CONFLICT),
     ):
         if selected.any():
             at = int(np.argmin(np.where(selected, duplicate, table.num_rows)))
@@ -155,12 +156,12 @@ def _without_duplicates(batch: Batch, table: pa.Table) -> pa.Table:
     return table.filter(pa.array(kept))
 
 
-def _equal_rows(table: pa.Table, rows: npt.NDArray[np.intp], others: npt.NDArray[np.intp]) -> Mask:
+def _equal_rows(kind: str, table: pa.Table, rows: npt.NDArray[np.intp], others: npt.NDArray[np.intp]) -> Mask:
     """Return for each row whether it equals its counterpart, ignoring the time of receipt."""
     one, other = table.take(rows), table.take(others)
     equal = np.ones(len(rows), np.bool_)
     for name in table.column_names:
-        if name not in (ROW, "observed_at"):
+        if name in SCHEMAS[kind].names and name != "observed_at":
             equal &= pc.equal(one[name], other[name]).to_numpy()
     return equal
 

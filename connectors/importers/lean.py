@@ -22,7 +22,7 @@ import pyarrow.csv as pa_csv
 from quorum.connectors.files.unpacking import check_unpacked
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.raw import ROW, UNREADABLE, Progress
-from quorum.connectors.importers.report import Report, printable
+from quorum.connectors.importers.report import SUSPICIOUS, Report, printable
 from quorum.connectors.importers.settings import Settings, check_instrument
 from quorum.connectors.importers.values import times
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
@@ -82,7 +82,10 @@ def read_lean(path: Path, settings: Settings, report: Report, progress: Progress
             if resolution == "minute"
             else {"trade": _trades, "quote": _quotes}
         )
-        yield make[found["kind"]](table, at, instrument, scale, settings, current)
+        batch = make[found["kind"]](table, at, instrument, scale, settings, current)
+        batch.used = {"tz", "keep_suspicious"} if resolution == "tick" else {"tz"}
+        current.notes.append(f"times without a zone are taken as {settings.tz or _ZONES[security]} (--tz)")
+        yield batch
 
 
 def _members(path: Path) -> list[tuple[str, bytes]]:
@@ -198,7 +201,7 @@ def _ticks(kind: str, table: pa.Table, columns: dict[str, object], settings: Set
     count = pc.sum(flagged).as_py() or 0
     if count and not settings.keep_suspicious:
         row = int(np.argmax(flagged.to_numpy())) + 1
-        report.drop("flagged as suspicious by the source (--keep-suspicious keeps them)", count, f"row {row}")
+        report.drop(SUSPICIOUS, count, f"row {row}")
         made = made.filter(pc.invert(flagged))
     report.kind = kind
     report.notes.append("no id in the source: rows are numbered by time, and duplicates cannot be detected")

@@ -5,24 +5,35 @@ from __future__ import annotations
 from pathlib import Path
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from quorum.connectors.importers.raw import ROW
-from quorum.connectors.importers.report import printable
+from quorum.connectors.importers.report import Report, printable
+from quorum.connectors.importers.settings import Settings
+from quorum.connectors.importers.values import strings
 from quorum.schemas.errors import ArchiveError
 
 _TIME = ("ts", "timestamp", "time", "date", "datetime", "open_time", "event_time", "event_ns", "t")
 _RECEIVED = ("observed_at", "recv_ns", "recv_time", "received_at", "local_timestamp")
 _KEY = ("key", "instrument", "symbol", "ticker")
+_SYMBOL = ("symbol", "ticker", "instrument", "key", "pair", "contract", "sym", "code", "ts_code", "instrument_id")
+_TIME_OF_DAY = r"^\s*(\d{1,2}:\d\d(:\d\d([.,]\d+)?)?( ?[AaPp][Mm])?|\d{1,6})\s*$"
+CLOCK = "time_of_day"
+"""Column that completes a `ts` which has only the date."""
+MAX_NAMED = 8
 
 ALIASES: dict[str, dict[str, tuple[str, ...]]] = {
     "bars": {
         "ts": _TIME,
         "observed_at": _RECEIVED,
-        "open": ("open", "o"),
-        "high": ("high", "h"),
-        "low": ("low", "l"),
-        "close": ("close", "c"),
-        "volume": ("volume", "v", "vol"),
+        "open": ("open", "o", "open_price"),
+        "high": ("high", "h", "high_price"),
+        "low": ("low", "l", "low_price"),
+        "close": ("close", "c", "close_price", "close/last"),
+        "volume": ("volume", "v", "tickvol", "tick_volume", "vol"),
+        "adjusted_close": ("adj_close", "adjclose", "adjusted_close"),
+        "dividend": ("dividends", "dividend", "dividend_amount", "divcash", "ex_dividend"),
+        "split": ("stock_splits", "splits", "split", "split_coefficient", "splitfactor", "split_ratio"),
     },
     "trades": {
         "ts": ("trade_ns", "trade_time", *_TIME),
@@ -39,8 +50,8 @@ ALIASES: dict[str, dict[str, tuple[str, ...]]] = {
         "number": ("number", "update_id", "id"),
         "bid": ("bid", "bid_price", "bid_px", "best_bid_price"),
         "ask": ("ask", "ask_price", "ask_px", "best_ask_price"),
-        "bid_size": ("bid_size", "bid_sz", "bid_qty", "bid_volume", "best_bid_qty"),
-        "ask_size": ("ask_size", "ask_sz", "ask_qty", "ask_volume", "best_ask_qty"),
+        "bid_size": ("bid_size", "bid_sz", "bid_qty", "bid_volume", "bid_amount", "best_bid_qty"),
+        "ask_size": ("ask_size", "ask_sz", "ask_qty", "ask_volume", "ask_amount", "best_ask_qty"),
     },
     "funding": {
         "ts": ("funding_time", "fundingtime", "calc_time", *_TIME),
@@ -97,29 +108,79 @@ def kind_of(path: Path, names: list[str], kind: str, mapping: dict[str, str]) ->
     return "quotes" if is_quotes else "trades"
 
 
-def pick(path: Path, table: pa.Table, kind: str, mapping: dict[str, str]) -> Picked:
+def pick(path: Path, table: pa.Table, kind: str, mapping: dict[str, str], report: Report) -> Picked:
     """Return the archive's columns from a file's table. Raises ArchiveError if one is missing."""
-    aliases = ALIASES[kind]
+    aliases = ALIASES[kind] | {CLOCK: (), "symbol": ()}
     columns = {_plain(name): name for name in reversed(table.column_names)}
-    picked: Picked = {ROW: table[ROW]}
     for field, name in mapping.items():
         if field not in aliases:
             raise ArchiveError(f"--map {field}={name}: {kind} have no such column; they have {', '.join(aliases)}")
         if name not in table.column_names:
             raise ArchiveError(f"--map {field}={name}: {path} has no such column; it has {_list(table)}")
-        picked[field] = table[name]
+    picked = dict(mapping)
     for field, names in aliases.items():
         found = [columns[name] for name in names if name in columns]
         if field not in picked and found:
-            picked[field] = table[found[0]]
+            picked[field] = found[0]
+    picked |= _date_and_time(table, picked, columns)
     if missing := [field for field in REQUIRED[kind] if field not in picked]:
         raise ArchiveError(
             f"{path}: {kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
-            f" --map {missing[0]}=COLUMN"
+            f" --map {missing[0]}=COLUMN{'' if picked else ', or all with --columns if the first line is no header'}"
         )
     if "ts" not in picked and "observed_at" not in picked:
         raise ArchiveError(f"{path}: no time column among {_list(table)}; name it with --map ts=COLUMN")
-    return picked
+    if renamed := [f"{field} from {name}" for field, name in picked.items() if _plain(name) != field]:
+        report.notes.append(f"columns: {printable(', '.join(renamed))} (--map)")
+    return {ROW: table[ROW]} | {field: table[name] for field, name in picked.items()}
+
+
+def _date_and_time(table: pa.Table, picked: dict[str, str], columns: dict[str, str]) -> dict[str, str]:
+    """Return the columns of the date and of the time of day, if the file has them apart."""
+    clock, date = picked.get(CLOCK) or columns.get("time"), picked.get("ts")
+    if date == clock:
+        date = columns.get("date")
+    if not (clock and date) or date == clock or (CLOCK not in picked and not _matches(table[clock], _TIME_OF_DAY)):
+        return {}
+    is_whole = CLOCK not in picked and _matches(table[date], r"\d{9}|[ T](0?[1-9]|[12]\d):|:([1-5]\d|0[1-9])", share=0)
+    return {} if is_whole else {"ts": date, CLOCK: clock}
+
+
+def _matches(column: pa.ChunkedArray, pattern: str, share: float = 0.5) -> bool:
+    """Return whether more than a share of a column's values contain a pattern."""
+    if pa.types.is_nested(column.type):
+        return False
+    return (pc.mean(pc.match_substring_regex(strings(column), pattern)).as_py() or 0) > share
+
+
+def of_symbol(table: pa.Table, settings: Settings, report: Report) -> tuple[pa.Table, bool]:
+    """Return the rows of the wanted symbols, and whether the file names any. Raises ArchiveError if they would mix."""
+    columns, is_text = {_plain(name): name for name in table.column_names}, settings.kind in ("tweets", "news")
+    known = (columns[each] for each in (_KEY if is_text else _SYMBOL) if each in columns)
+    name = settings.mapping.get("symbol") or settings.mapping.get("key") or next(known, "")
+    if name not in table.column_names or pa.types.is_nested(table[name].type):
+        return table, False
+    symbols = pc.utf8_trim_whitespace(strings(table[name]))
+    found = sorted(filter(None, pc.unique(symbols).to_pylist()))
+    listed = printable(", ".join(found[:MAX_NAMED])) + (" and others" if len(found) > MAX_NAMED else "")
+    wanted = [settings.symbol] if settings.symbol in found else settings.symbol.split(",")
+    if settings.symbol == "*" or (is_text and not settings.key and not settings.symbol):
+        return table, True
+    if settings.symbol:
+        if absent := [each for each in wanted if each not in found]:
+            raise ArchiveError(f"has no row of --symbol {absent[0]}; its column {printable(name)} has {listed}")
+        kept = table.filter(pc.is_in(symbols, value_set=pa.array(wanted)))
+        report.notes.append(f"{table.num_rows - kept.num_rows:,} rows of other symbols were left out (--symbol)")
+        return kept, True
+    if len(found) > 1:
+        raise ArchiveError(
+            f"its column {printable(name)} has {len(found):,} symbols ({listed}); choose one with --symbol, or use"
+            " --symbol '*' if they all mean the same"
+        )
+    if found:
+        report.symbol = listed
+        report.notes.append(f"the file's own symbol is {listed}")
+    return table, True
 
 
 def _list(table: pa.Table) -> str:
@@ -127,4 +188,4 @@ def _list(table: pa.Table) -> str:
 
 
 def _plain(name: str) -> str:
-    return name.strip().lower().replace(" ", "_").replace("-", "_")
+    return name.strip().strip("<>.").lower().replace(" ", "_").replace("-", "_")

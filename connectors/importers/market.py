@@ -9,27 +9,23 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.importers.batch import Batch
+from quorum.connectors.importers.clocks import are_dates, with_times
 from quorum.connectors.importers.mapping import Picked, kind_of, pick
+from quorum.connectors.importers.measures import ACTIONS
+from quorum.connectors.importers.numbers import numbers
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import Report, printable, utc
 from quorum.connectors.importers.settings import Settings, check_instrument
-from quorum.connectors.importers.values import (
-    are_dates,
-    booleans,
-    floats,
-    integers,
-    note_zone,
-    sides,
-    strings,
-    times,
-    with_times,
-)
+from quorum.connectors.importers.values import booleans, integers, sides, strings, times
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.errors import ArchiveError
 
+WEEK_NS = 7 * NS_PER_DAY
+FRIDAY = 1
+"""Remainder of a Friday's days since 1970, divided by 7."""
 _VALUES = {
     "funding": ("rate",),
-    "bars": ("open", "high", "low", "close", "volume"),
+    "bars": ("open", "high", "low", "close", "volume", *ACTIONS),
     "trades": ("price", "size"),
     "quotes": ("bid", "ask", "bid_size", "ask_size"),
 }
@@ -41,20 +37,21 @@ def market_batch(path: Path, table: pa.Table, settings: Settings, report: Report
     report.kind = kind
     report.rows_read = table.num_rows + report.rows_dropped
     instrument = check_instrument(settings.instrument.replace("{file}", path.name.partition(".")[0]))
-    picked = with_times(pick(path, table, kind, settings.mapping), settings.time_format)
+    used = {"mapping"}
+    picked = with_times(pick(path, table, kind, settings.mapping, report), settings, report, used)
     rows = table.num_rows
     columns = {"key": pa.array([instrument] * rows, pa.string())}
-    if kind == "bars" and "volume" not in picked:
-        picked["volume"] = pa.chunked_array([np.zeros(rows)])
+    columns |= numbers({name: picked[name] for name in _VALUES[kind] if name in picked}, settings, report, used)
+    if kind == "bars" and not ("volume" in picked and _has_volume(picked["volume"])):
+        columns["volume"] = pa.chunked_array([np.zeros(rows)])
         report.notes.append(
-            "no volume column, so volume is 0, and no order is filled unless venue.max_volume_pct is null, as `quorum"
+            "no volumes, so volume is 0, and no order is filled unless venue.max_volume_pct is null, as `quorum"
             " new` sets it; --map volume=COLUMN names the column"
         )
-    columns |= {name: floats(picked[name]) for name in _VALUES[kind]}
-    columns |= _bar_times(path, picked, settings, report) if kind == "bars" else _times(picked, settings, report)
+    columns |= _bar_times(path, picked, settings, report, used) if kind == "bars" else _times(picked, settings, report)
     if kind == "trades":
         columns["side"] = _side(picked, rows, report)
-    numbered = kind in ("bars", "funding") or "number" in picked
+    numbered = kind in ("bars", "funding") or ("number" in picked and integers(picked["number"]).null_count < rows)
     if kind == "funding":
         _require_settled(path, columns["occurred_at"])
         columns["id"] = pa.array(
@@ -64,11 +61,15 @@ def market_batch(path: Path, table: pa.Table, settings: Settings, report: Report
         columns["number"] = integers(picked["number"]) if numbered else pa.nulls(rows, pa.int64())
     if not numbered:
         report.notes.append("no id in the source: rows are numbered by time, and duplicates cannot be detected")
-    note_zone(picked, settings, report)
-    batch = Batch(kind, pa.table(columns | {ROW: picked[ROW]}), report, "observed_at" in picked)
+    batch = Batch(kind, pa.table(columns | {ROW: picked[ROW]}), report, "observed_at" in picked, used=used)
     batch.timed = "ts" in picked
     batch.numbered = numbered
     return batch
+
+
+def _has_volume(column: pa.ChunkedArray) -> bool:
+    """Return whether a column has more than blanks, dashes and zeros."""
+    return bool(pc.any(pc.match_substring_regex(strings(column), "[^-0.,\\s]")).as_py())
 
 
 def _require_settled(path: Path, at: pa.ChunkedArray) -> None:
@@ -87,25 +88,29 @@ def _times(picked: Picked, settings: Settings, report: Report) -> dict[str, pa.C
     return {"occurred_at": occurred, "observed_at": _observed(occurred, received, settings, report)}
 
 
-def _bar_times(path: Path, picked: Picked, settings: Settings, report: Report) -> dict[str, pa.ChunkedArray]:
+def _bar_times(
+    path: Path, picked: Picked, settings: Settings, report: Report, used: set[str]
+) -> dict[str, pa.ChunkedArray]:
     """Return the times of bars. They occur when they close, and their number is their opening time."""
-    if "ts" not in picked:
-        raise ArchiveError(f"{path}: bars need a time column; name it with --map ts=COLUMN")
-    zone = settings.tz
-    if zone and are_dates(picked["ts"]):
-        report.notes.append(f"--tz {zone} has no effect on dates: each is stored as that day in UTC")
-        zone = ""
-    ts = times(picked["ts"], settings.time_unit, zone)
+    is_dated = are_dates(picked["ts"])
+    ts = times(picked["ts"], settings.time_unit, "" if is_dated else settings.tz)
     if ts.null_count == len(ts) and (texts := pc.drop_null(strings(picked["ts"]))):
         raise ArchiveError(
             f"{path}: no time can be parsed, such as {printable(texts[0].as_py())!r}; write times as 2017-03-01 14:30"
             " or as Unix times, or set their format, as in --time-format '%m/%d/%Y %H:%M'"
         )
-    interval_ns = settings.interval_ns or _most_common_step(path, ts)
-    if not settings.interval_ns:
-        report.notes.append(f"bars of {interval_ns / NS_PER_S:g} s, the most common step between their times")
-    opened = ts if settings.time_is == "open" else pc.subtract(ts, interval_ns)
-    closed = pc.add(opened, interval_ns)
+    interval_ns = _interval(path, ts, settings, report)
+    used.add("interval_ns")
+    if is_dated and interval_ns < NS_PER_DAY:
+        raise ArchiveError(
+            f"{path}: bars shorter than a day need a time of day; name its column with --map time_of_day=COLUMN"
+        )
+    if is_dated and interval_ns == NS_PER_DAY:
+        closed = pc.add(ts, interval_ns)
+    else:
+        used.add("time_is")
+        closed = _closed(ts, interval_ns, settings, report, is_dated=is_dated)
+    opened = pc.subtract(closed, interval_ns)
     _note_late_questions(closed, interval_ns, report)
     return {
         "number": opened,
@@ -126,15 +131,43 @@ def _note_late_questions(closed: pa.ChunkedArray, interval_ns: int, report: Repo
         )
 
 
-def _most_common_step(path: Path, ts: pa.ChunkedArray) -> int:
+def _closed(
+    ts: pa.ChunkedArray, interval_ns: int, settings: Settings, report: Report, *, is_dated: bool
+) -> pa.ChunkedArray:
+    """Return when bars close. One that is dated by its last day closes when that day ends, or else its week."""
+    days = pc.drop_null(ts).to_numpy() // NS_PER_DAY
+    ends_weeks = is_dated and interval_ns == WEEK_NS and 2 * np.count_nonzero(days % 7 == FRIDAY) > len(days)
+    month, soon = (each.astype("datetime64[D]").astype("datetime64[M]") for each in (days, days + 4))
+    ends_months = is_dated and interval_ns >= 4 * WEEK_NS and bool((month != soon).all())
+    is_close = settings.time_is == "close" or (settings.time_is == "auto" and (ends_weeks or ends_months))
+    first, last = ("first day", "last day") if is_dated else ("open", "close")
+    report.notes.append(f"a bar's time is taken as its {last if is_close else first} (--time-is)")
+    if not is_close:
+        return pc.add(ts, interval_ns)
+    if ends_weeks:  # a holiday may end a week early
+        to_friday = (FRIDAY - pc.fill_null(ts, 0).to_numpy() // NS_PER_DAY) % 7
+        return pc.add(ts, pa.array((to_friday + 1) * NS_PER_DAY))
+    return pc.add(ts, NS_PER_DAY if is_dated else 0)
+
+
+def _interval(path: Path, ts: pa.ChunkedArray, settings: Settings, report: Report) -> int:
+    """Return the length of the bars: the one that was set, or the most common step between their times."""
     steps = np.diff(np.unique(pc.drop_null(ts).to_numpy()))
-    if not len(steps):
-        raise ArchiveError(f"{path}: the length of a single bar is unknown; set --interval")
     lengths, counts = np.unique(steps, return_counts=True)
-    length = int(lengths[np.argmax(counts)])
-    if length % NS_PER_S:
-        raise ArchiveError(f"{path}: the bars are {length / NS_PER_S:g} s apart; set --interval or --time-unit")
-    return length
+    step = int(lengths[np.argmax(counts)]) if len(steps) else 0
+    if settings.interval_ns:
+        if 0 < step < 0.9 * settings.interval_ns:  # months differ by a tenth
+            raise ArchiveError(
+                f"{path}: most bars are {step / NS_PER_S:g} s apart, so longer ones would overlap; remove --interval,"
+                " and let the book's features.bar_s combine them"
+            )
+        return settings.interval_ns
+    if not step:
+        raise ArchiveError(f"{path}: the length of a single bar is unknown; set --interval")
+    if step % NS_PER_S:
+        raise ArchiveError(f"{path}: the bars are {step / NS_PER_S:g} s apart; set --interval or --time-unit")
+    report.notes.append(f"bars of {step / NS_PER_S:g} s, the most common step between their times (--interval)")
+    return step
 
 
 def _received(picked: Picked, settings: Settings) -> pa.ChunkedArray | None:

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from quorum.connectors.archive.folders import MARKET_KINDS
 from quorum.connectors.importers.batch import Batch
-from quorum.connectors.importers.report import Gaps, Outliers, utc
+from quorum.connectors.importers.report import Gaps, Outliers, Report, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 
 OUTLIER_SIGMAS = 10
@@ -30,6 +30,10 @@ PRICED = {
 }
 """Columns by kind from which gaps and outliers are computed."""
 OPEN_WEEKS = 4
+ACTIONS = ("adjusted_close", "dividend", "split")
+"""Columns of bars that show corporate actions. They are read only to warn of them."""
+ROUNDING = 0.001
+"""Relative change in the ratio of adjusted to actual closes that the rounding of prices may explain."""
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 
@@ -50,11 +54,42 @@ def measure(batch: Batch, table: pa.Table) -> None:
         return
     if batch.kind == "bars":
         report.interval_ns = table["interval_ns"][0].as_py()
+        _note_dividends(report, table)
     names = PRICED[batch.kind]
     columns = {name: table[name].to_numpy() for name in names}
     report.gaps, report.outliers = market_measures(batch.kind, columns, at)
     if not batch.numbered:
         report.gaps = None
+
+
+def note_negative(batch: Batch, table: pa.Table) -> None:
+    """Note the rows with a price below zero, which are about to be dropped although they may be real."""
+    name = {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind)
+    if name and (below := table[name].to_numpy() < 0).any():
+        at = table["observed_at"].to_numpy()[below]
+        batch.report.unmodeled["negative prices"] = at[np.unique(at // NS_PER_DAY, return_index=True)[1]].tolist()
+
+
+def _note_dividends(report: Report, table: pa.Table) -> None:
+    """Note the bars that open without a dividend or after a split, if the source has columns that show it."""
+    shown = {name: table[name].to_numpy() for name in ACTIONS if name in table.column_names}
+    if not shown:
+        return
+    close, found = table["close"].to_numpy(), np.zeros(table.num_rows, np.bool_)
+    with np.errstate(all="ignore"):  # the columns are unchecked
+        if "adjusted_close" in shown:
+            found[1:] |= np.abs(np.diff(np.log(shown["adjusted_close"] / close))) > ROUNDING
+        if "dividend" in shown:
+            found |= shown["dividend"] > 0
+        if "split" in shown:  # many sources list a split, but have already divided the earlier prices by it
+            ratio = np.abs(np.log(shown["split"][1:]))
+            found[1:] |= (ratio > 0) & (np.abs(np.diff(np.log(close))) > ratio / 2)
+    at = report.unmodeled["dividends"] = table["observed_at"].to_numpy()[found].tolist()
+    if at:
+        report.notes.append(
+            f"the file shows dividends or splits on {len(at):,} days; a replay books none of them, so import prices"
+            " whose open, high, low and close are all adjusted"
+        )
 
 
 def market_measures(kind: str, columns: Mapping[str, Any], at_ns: Ints) -> tuple[Gaps | None, Outliers | None]:

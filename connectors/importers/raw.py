@@ -56,7 +56,7 @@ def read_raw(path: Path, columns: tuple[str, ...], report: Report, progress: Pro
             return _json(path, columns, report, progress)
     except (*UNREADABLE, pa.ArrowException, csv.Error) as error:
         raise ArchiveError(f"{path}: cannot be read: {printable(str(error))}") from None
-    raise ArchiveError(f"{path}: its name is not that of a CSV, JSON lines or Parquet file; rename it, or set --format")
+    raise ArchiveError(f"{path}: its name is not that of a CSV, JSON lines or Parquet file; convert it to one of these")
 
 
 @contextmanager
@@ -110,7 +110,7 @@ def _csv(path: Path, columns: tuple[str, ...], report: Report, progress: Progres
         raise ArchiveError(f"{path}: its first line is empty; remove it, or name the columns with --columns")
     separator = max(_SEPARATORS, key=_QUOTED.sub("", header).count)
     names = list(columns) or [name.strip() for name in next(csv.reader([header], delimiter=separator))]
-    _require_distinct(path, [*names, ROW])
+    _require_distinct(path, [*names, ROW], "" if columns else ", or use --columns if the first line is no header")
     skipped: list[int] = []
 
     def skip(row: pa_csv.InvalidRow) -> str:
@@ -151,10 +151,10 @@ class _Utf8:
         return data
 
 
-def _require_distinct(path: Path, names: list[str]) -> None:
+def _require_distinct(path: Path, names: list[str], otherwise: str = "") -> None:
     for name, count in Counter(names).items():
         if count > 1:
-            raise ArchiveError(f"{path}: has {count} columns named {name!r}; rename all but one")
+            raise ArchiveError(f"{path}: has {count} columns named {name!r}; rename all but one{otherwise}")
 
 
 def _json(path: Path, columns: tuple[str, ...], report: Report, progress: Progress) -> pa.Table:

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from typing import Literal
 
 import msgspec
 
 from quorum.schemas.base import NS_PER_S
 
 EXAMPLE_CHARS = 160
+DUPLICATE = "exact duplicate of an earlier row"
+CONFLICT = "same id as an earlier row but other values; the first is kept"
+SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
+Unmodeled = Literal["dividends", "negative prices"]
 
 
 class Dropped(msgspec.Struct):
@@ -53,6 +58,8 @@ class Report(msgspec.Struct, kw_only=True):
     source_sha256: str
     kind: str
     keys: list[str] = []
+    symbol: str = ""
+    """What the source itself calls the instrument, if it names one."""
     rows_read: int = 0
     rows_outside: int = 0
     """Rows outside the requested time."""
@@ -72,6 +79,8 @@ class Report(msgspec.Struct, kw_only=True):
     last: str = ""
     notes: list[str] = []
     """Assumptions, truncations and skipped data."""
+    unmodeled: dict[Unmodeled, list[int]] = {}
+    """When the source shows something that the archive cannot hold, in ns. A replay adds it to its caveats."""
     files: int = 0
 
     def drop(self, reason: str, rows: int, example: str) -> None:
@@ -84,6 +93,11 @@ class Report(msgspec.Struct, kw_only=True):
     def rows_dropped(self) -> int:
         """Number of dropped rows for all reasons."""
         return sum(each.rows for each in self.dropped.values())
+
+    @property
+    def losses(self) -> dict[str, Dropped]:
+        """Dropped rows by reason, except those that tell nothing: duplicates, and what the source has withdrawn."""
+        return {reason: each for reason, each in self.dropped.items() if reason not in (DUPLICATE, SUSPICIOUS)}
 
 
 def printable(text: str) -> str:

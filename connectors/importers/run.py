@@ -17,11 +17,13 @@ from quorum.connectors.importers.binance import is_recording, read_binance
 from quorum.connectors.importers.earlier import PreviousImports, name_of
 from quorum.connectors.importers.examine import examine
 from quorum.connectors.importers.lean import is_lean, read_lean
+from quorum.connectors.importers.mapping import of_symbol
 from quorum.connectors.importers.market import market_batch
-from quorum.connectors.importers.raw import Progress, read_raw
+from quorum.connectors.importers.raw import ROW, Progress, read_raw
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.importers.settings import Settings, check_options
 from quorum.connectors.importers.texts import text_batch
+from quorum.connectors.importers.vetting import Vetting
 from quorum.schemas.errors import ArchiveError
 
 _IMPORTED = re.compile(r"\.(csv|tsv|jsonl?|ndjson|parquet|zip|raw)(\.gz)?$", re.IGNORECASE)
@@ -51,14 +53,13 @@ def import_files(
     settings: Settings,
     *,
     dry: bool = False,
-    strict: bool = False,
     progress: Callable[[Path], Progress] = lambda _: lambda _: None,
 ) -> Iterator[Report]:
     """Import files into the archive at `root`, and yield a report for each of their sources as it is finished.
 
     All files of one call are assumed to come from one recorder, whose clock skew is computed over all of them. An empty
-    file gets a report without rows. With `dry`, nothing is written; with `strict`, sources with dropped rows are not
-    written. Raises ArchiveError for an unreadable file; the files before it have been imported by then.
+    file gets a report without rows. With `dry`, nothing is written. Raises ArchiveError, before anything is
+    written, if a file is unreadable or `Vetting` refuses it. Several files are therefore read twice.
     """
     check_options(settings)
     for path in paths:
@@ -66,17 +67,25 @@ def import_files(
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
     previous, skew_ms = PreviousImports(root), _skew_ms(paths, root, settings)
+
+    def examined(path: Path, advance: Progress) -> list[tuple[Batch, pa.Table]]:
+        return [(batch, examine(shifted(batch, skew_ms), settings)) for batch in _read(path, root, settings, advance)]
+
+    vetting, last = Vetting(settings, previous), []
     for path in paths:
-        batches = list(_read(path, root, settings, progress(path)))  # read completely before anything is written
-        if not batches:
+        for batch, table in (last := examined(path, progress(path))):
+            vetting.add(batch, table)
+    vetting.finish()
+    for path in paths:
+        sources = last if len(paths) == 1 else examined(path, lambda _: None)
+        if not sources:
             yield Report(
                 source=path.name, path=_relative_path(root, path), source_sha256=_sha256(path), kind=settings.kind
             )
-        for batch, table in [(batch, examine(shifted(batch, skew_ms), settings)) for batch in batches]:
-            report = batch.report
-            if not (dry or (strict and report.dropped)) and table.num_rows:
-                _store(root, previous, report, table)
-            yield report
+        for batch, table in sources:
+            if not dry and table.num_rows:
+                _store(root, previous, batch.report, table)
+            yield batch.report
 
 
 def _skew_ms(paths: Sequence[Path], root: Path, settings: Settings) -> int:
@@ -103,6 +112,7 @@ def _read(path: Path, root: Path, settings: Settings, progress: Progress) -> Ite
     try:
         for batch in _batches(path, settings, report, progress):
             _require_kind(batch, settings)
+            batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
             yield batch
     except ArchiveError as error:
         if str(path) in str(error):
@@ -127,14 +137,16 @@ def _batches(path: Path, settings: Settings, report: Report, progress: Progress)
     if form == "lean":
         yield from read_lean(path, settings, report, progress)
     elif form == "binance-ws":
-        if settings.tz:
-            report.notes.append(f"--tz {settings.tz} has no effect: recordings contain Unix times")
         yield from read_binance(path, settings, report, progress)
     else:
         make = market_batch if settings.kind in ("bars", "ticks", "funding") else text_batch
         table = read_raw(path, settings.columns, report, progress)
         if table.num_rows or report.dropped:
-            yield make(path, table, settings, report)
+            table, has_symbols = of_symbol(table, settings, report)
+            batch = make(path, table, settings, report)
+            batch.used |= {"symbol"} if has_symbols else set()
+            batch.used |= {"columns"} if set(table.column_names) <= {*settings.columns, ROW} else set()
+            yield batch
 
 
 def _form(path: Path, settings: Settings) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from typing import Literal
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -18,6 +19,22 @@ Form = Literal["auto", "plain", "lean", "binance-ws"]
 TimeUnit = Literal["auto", "iso", "s", "ms", "us", "ns"]
 _INTERVAL = re.compile(r"(\d+)(s|m|h|d)")
 _SECONDS_NS = {"s": NS_PER_S, "m": NS_PER_MIN, "h": 60 * NS_PER_MIN, "d": NS_PER_DAY}
+_OPTIONAL = {
+    "source": ("--source", "texts that name no author or publisher"),
+    "symbol": ("--symbol", "files with a column of symbols, which --map symbol=COLUMN can name"),
+    "mapping": ("--map", "CSV, JSON and Parquet files"),
+    "columns": ("--columns", "CSV files without a header, and JSON arrays"),
+    "time_unit": ("--time-unit", "times that are numbers in a CSV, JSON or Parquet file"),
+    "time_format": ("--time-format", "times that are text in a CSV, JSON or Parquet file"),
+    "time_is": ("--time-is", "bars in a CSV, JSON or Parquet file, except daily ones that have only a date"),
+    "decimal": ("--decimal", "prices and sizes that are text with a point or a comma"),
+    "tz": ("--tz", "times of day without a zone, not for Unix times or the dates of bars"),
+    "interval_ns": ("--interval", "bars in a CSV, JSON or Parquet file"),
+    "clock_skew_ms": ("--clock-skew", "files with receive times"),
+    "delay_ms": ("--delay-ms", "files without receive times"),
+    "keep_suspicious": ("--keep-suspicious", "LEAN's ticks"),
+}
+"""Settings that only some files need, with their option and what it is for."""
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,7 +51,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     source: str = ""
     """Author or publisher of texts that name none."""
     symbol: str = ""
-    """Symbol to import from a recording with several."""
+    """Symbols to import from a file with several, separated by commas; `*` takes all of them as one."""
     mapping: dict[str, str] = {}
     """The file's column by archive column."""
     columns: tuple[str, ...] = ()
@@ -42,8 +59,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     time_unit: TimeUnit = "auto"
     time_format: str = ""
     """Format of times that are neither numbers nor ISO 8601, in strptime codes."""
-    time_is: Literal["open", "close"] = "open"
-    """Whether a bar's time is that of its opening or its close."""
+    time_is: Literal["auto", "open", "close"] = "auto"
+    """Whether a bar's time is that of its opening or its close. `auto` is the opening, unless the dates end weeks or
+    months.
+    """
+    decimal: Literal["", ".", ","] = ""
+    """Decimal mark of formatted numbers; the default is what the values show."""
     tz: str = ""
     """Time zone of times without one; the default is UTC, or what the format prescribes."""
     interval_ns: int = 0
@@ -53,6 +74,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     delay_ms: int = 0
     """Assumed delay between an event and its receipt, if the source has no receive times."""
     keep_suspicious: bool = False
+    max_lost_pct: float = 1.0
+    """Largest share of a source's rows that may be lost; see `Report.losses`."""
     start_ns: int | None = None
     """Import only rows observed at or after this time."""
     end_ns: int | None = None
@@ -71,7 +94,6 @@ def check_options(settings: Settings) -> None:
     is_text = settings.kind in ("tweets", "news")
     inapplicable = (
         ("--instrument", is_text and settings.instrument),
-        ("--symbol", is_text and settings.symbol),
         ("--key", not is_text and settings.key),
         ("--source", not is_text and settings.source),
         ("--interval", settings.kind != "bars" and settings.interval_ns),
@@ -83,6 +105,14 @@ def check_options(settings: Settings) -> None:
                 "texts are identified by --key and --source" if is_text else "market data is identified by --instrument"
             )
             raise ArchiveError(f"{option} does not apply to {settings.kind}: {hint}; remove it")
+
+
+def check_used(settings: Settings, used: Container[str]) -> None:
+    """Raise ArchiveError if an option was set, but no file's reader has used it."""
+    default = Settings(kind=settings.kind)
+    for field, (option, purpose) in _OPTIONAL.items():
+        if field not in used and getattr(settings, field) != getattr(default, field):
+            raise ArchiveError(f"{option} has no effect here: it is for {purpose}; remove it")
 
 
 def parse_interval(text: str) -> int:

@@ -15,11 +15,12 @@ import pyarrow.compute as pc
 
 from quorum.connectors.archive.tidy import LIMITS, content_id, keyed_id, printable_part, text_hash
 from quorum.connectors.importers.batch import Batch
+from quorum.connectors.importers.clocks import with_times
 from quorum.connectors.importers.mapping import Picked, pick
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import Report
 from quorum.connectors.importers.settings import Settings, check_key
-from quorum.connectors.importers.values import booleans, integers, note_zone, strings, times, with_times
+from quorum.connectors.importers.values import booleans, integers, strings, times
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
 
@@ -37,19 +38,19 @@ def text_batch(
     """
     kind = settings.kind
     report.rows_read = table.num_rows + report.rows_dropped
-    picked = with_times(pick(path, table, kind, settings.mapping), settings.time_format)
+    used = {"mapping"}
+    picked = with_times(pick(path, table, kind, settings.mapping, report), settings, report, used)
     rows = table.num_rows
     columns = {"key": _key(path, picked, settings, rows)}
     columns |= {name: _string(picked, name, rows) for name in _STRINGS[kind]}
-    columns[_AUTHOR_FIELD[kind]] = _author(path, picked, settings, rows)
+    columns[_AUTHOR_FIELD[kind]] = _author(path, picked, settings, rows, used)
     if kind == "tweets":
         columns |= {name: _count(picked, name, rows) for name in ("followers", "retweets")}
         columns["is_retweet"] = _is_retweet(picked, columns["text"])
     columns |= _text_times(picked, settings, report)
-    note_zone(picked, settings, report)
     columns = {name: _tidy(name, column, report) for name, column in columns.items()}
     columns["id"] = _ids(kind, picked, columns, report, {} if first_key is None else first_key)
-    return Batch(kind, pa.table(columns | {ROW: picked[ROW]}), report, "observed_at" in picked)
+    return Batch(kind, pa.table(columns | {ROW: picked[ROW]}), report, "observed_at" in picked, used=used)
 
 
 def _key(path: Path, picked: Picked, settings: Settings, rows: int) -> pa.ChunkedArray:
@@ -60,15 +61,16 @@ def _key(path: Path, picked: Picked, settings: Settings, rows: int) -> pa.Chunke
     return strings(picked["key"])
 
 
-def _author(path: Path, picked: Picked, settings: Settings, rows: int) -> pa.ChunkedArray:
+def _author(path: Path, picked: Picked, settings: Settings, rows: int, used: set[str]) -> pa.ChunkedArray:
     name = _AUTHOR_FIELD[settings.kind]
     default = check_key(settings.source, "--source") if settings.source else ""
-    if name in picked:
-        named = strings(picked[name])
-        return pc.if_else(pc.equal(pc.utf8_trim_whitespace(pc.fill_null(named, "")), ""), default, named)
-    if not default:
+    if name not in picked and not default:
         raise ArchiveError(f"{path}: the file has no author or publisher; set --source")
-    return pa.chunked_array([pa.array([default] * rows, pa.string())])
+    named = _string(picked, name, rows)
+    is_blank = pc.equal(pc.utf8_trim_whitespace(named), "")
+    if pc.any(is_blank).as_py():
+        used.add("source")
+    return pc.if_else(is_blank, default, named)
 
 
 def _string(picked: Picked, name: str, rows: int) -> pa.ChunkedArray:

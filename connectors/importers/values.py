@@ -6,15 +6,11 @@ ArchiveError.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping
-
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.importers.report import Report
-from quorum.connectors.importers.settings import Settings, TimeUnit
+from quorum.connectors.importers.settings import TimeUnit
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
@@ -22,9 +18,7 @@ from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
 _NUMBER = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
 _INTEGER = r"^[+-]?(\d{1,18}|[1-8]\d{18})$"
 _ISO = r"^\d{4}-\d{2}-\d{2}([T ]\d{2}:\d{2}(:\d{2}(\.\d{1,9})?)?)?(Z|[+-]\d{2}:?\d{2})?$"
-_DATE = r"^\s*\d{4}-\d{2}-\d{2}\s*$"
-_CLOCK = re.compile("%[HIRTcrXs]")
-_ZONED = r"(Z|[+-]\d{2}:?\d{2})$"
+ZONED = r"(Z|[+-]\d{2}:?\d{2})$"
 _UNITS: dict[TimeUnit, int] = {"s": NS_PER_S, "ms": 1_000_000, "us": 1_000, "ns": 1}
 _BUY = ("buy", "b", "bid", "1")
 _SELL = ("sell", "s", "ask", "-1")
@@ -32,7 +26,7 @@ _SELL = ("sell", "s", "ask", "-1")
 
 def floats(column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Convert a column to floats. Text such as `1e-3` is accepted, and `NaN` is kept."""
-    if _is_text(column.type):
+    if is_text(column.type):
         trimmed = pc.utf8_trim_whitespace(column)
         nan = pc.equal(pc.utf8_lower(trimmed), "nan")
         readable = pc.if_else(pc.match_substring_regex(trimmed, _NUMBER), trimmed, None)
@@ -46,7 +40,7 @@ def integers(column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Convert a column to integers below 9e18 without loss, as needed for current times in ns."""
     if pa.types.is_integer(column.type):
         return pc.cast(column, pa.int64(), safe=False)
-    if _is_text(column.type):
+    if is_text(column.type):
         trimmed = pc.utf8_trim_whitespace(column)
         readable = pc.if_else(pc.match_substring_regex(trimmed, _INTEGER), trimmed, None)
         return pc.cast(readable, pa.int64())
@@ -83,51 +77,17 @@ def times(column: pa.ChunkedArray, unit: TimeUnit, tz: str) -> pa.ChunkedArray:
         return _as_ns(column, tz)
     if pa.types.is_date(column.type):
         return _as_ns(pc.cast(column, pa.timestamp("s")), tz)
-    if _is_iso(column, unit):
+    if is_iso(column, unit):
         return _iso(pc.utf8_trim_whitespace(column), tz)
     if pa.types.is_boolean(column.type) or pa.types.is_nested(column.type) or unit == "iso":
         raise ArchiveError(f"the time column contains {column.type}, not times; name another with --map ts=COLUMN")
     return _epoch(column, unit)
 
 
-def with_times(picked: dict[str, pa.ChunkedArray], form: str) -> dict[str, pa.ChunkedArray]:
-    """Return the columns with their times parsed by `form`, if given. Formats without a time of day give dates."""
-    if not form:
-        return picked
-    kind = pa.timestamp("s") if _CLOCK.search(form) else pa.date32()
-    read = {
-        name: pc.strptime(pc.utf8_trim_whitespace(strings(picked[name])), form, "s", error_is_null=True).cast(kind)
-        for name in ("ts", "observed_at")
-        if name in picked
-    }
-    return picked | read
-
-
-def are_dates(column: pa.ChunkedArray) -> bool:
-    """Return whether the column contains only dates."""
-    if _is_text(column.type):
-        return pc.all(pc.match_substring_regex(column, _DATE)).as_py() is True
-    return bool(pa.types.is_date(column.type))
-
-
-def note_zone(picked: Mapping[str, pa.ChunkedArray], settings: Settings, report: Report) -> None:
-    """Note in the report that `--tz` has no effect if all times already determine their zone."""
-    columns = [picked[name] for name in ("ts", "observed_at") if name in picked]
-    if settings.tz and all(_names_zone(column, settings.time_unit) for column in columns):
-        report.notes.append(f"--tz {settings.tz} has no effect: the times are Unix times or include their zone")
-
-
-def _names_zone(column: pa.ChunkedArray, unit: TimeUnit) -> bool:
-    if pa.types.is_temporal(column.type):
-        return pa.types.is_timestamp(column.type) and column.type.tz is not None
-    if _is_iso(column, unit):
-        return pc.all(pc.match_substring_regex(pc.utf8_trim_whitespace(column), _ZONED)).as_py() is True
-    return True
-
-
-def _is_iso(column: pa.ChunkedArray, unit: TimeUnit) -> bool:
-    is_iso = unit == "iso" or (unit == "auto" and floats(column).null_count == len(column))
-    return is_iso and _is_text(column.type)
+def is_iso(column: pa.ChunkedArray, unit: TimeUnit) -> bool:
+    """Return whether a column's times are to be read as ISO 8601."""
+    may_be = unit == "iso" or (unit == "auto" and floats(column).null_count == len(column))
+    return may_be and is_text(column.type)
 
 
 def _epoch(column: pa.ChunkedArray, unit: TimeUnit) -> pa.ChunkedArray:
@@ -157,7 +117,7 @@ def _scale(values: np.ndarray) -> int:
 
 def _iso(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
     shaped = pc.match_substring_regex(column, _ISO)
-    zoned = pc.and_(shaped, pc.match_substring_regex(column, _ZONED))
+    zoned = pc.and_(shaped, pc.match_substring_regex(column, ZONED))
     with_zone = _parsed(pc.if_else(zoned, column, None), pa.timestamp("ns", "UTC"))
     without = _parsed(pc.if_else(pc.and_not(shaped, zoned), column, None), pa.timestamp("ns"))
     return pc.coalesce(_as_ns(with_zone, tz), _as_ns(without, tz))
@@ -196,5 +156,6 @@ def _as_ns(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
         raise ArchiveError("a time is outside the years 1678 to 2262; check --time-unit") from None
 
 
-def _is_text(kind: pa.DataType) -> bool:
+def is_text(kind: pa.DataType) -> bool:
+    """Return whether a type is one of Arrow's strings."""
     return bool(pa.types.is_string(kind) or pa.types.is_large_string(kind))

@@ -20,6 +20,7 @@ from quorum.schemas.errors import ArchiveError, BookError
 from tests.connectors.importers.files import bar_lines, contents, rows, text_file
 
 LATER = 1_500_000_600
+LENIENT = "--max-lost-pct", "100"
 GUIDE = (Path(__file__).parents[2] / "docs" / "importing.md").read_text().replace("\\\n", "")
 COMMANDS = [line.strip() for line in GUIDE.splitlines() if line.startswith("    quorum import ") and "$DATA" in line]
 
@@ -62,7 +63,7 @@ def test_warns_of_bars_that_differ_in_length_from_those_archived(tmp_path: Path)
 
 
 def test_json_output_has_one_report_per_line(tmp_path: Path) -> None:
-    result = bars(text_file(tmp_path / "b.csv", bar_lines(0, 1) + f"{LATER},nan,1,1,1,1\n"), "--json")
+    result = bars(text_file(tmp_path / "b.csv", bar_lines(0, 1) + f"{LATER},nan,1,1,1,1\n"), "--json", *LENIENT)
     assert result.exit_code == 0
     (line,) = result.stdout.splitlines()
     report = msgspec.json.decode(line, type=Report)
@@ -76,21 +77,13 @@ def test_check_writes_nothing(tmp_path: Path) -> None:
     assert "checked only: nothing was written" in shown(result)
 
 
-def test_strict_fails_on_a_dropped_row_and_writes_nothing(tmp_path: Path) -> None:
-    path = text_file(tmp_path / "b.csv", bar_lines(0, 1) + f"{LATER},nan,1,1,1,1\n")
-    result = bars(path, "--strict")
-    assert (result.exit_code, (tmp_path / "archive").exists()) == (1, False)
-    assert "1: open is not a price between 1e-18 and 1e12 (row 3: open nan)" in shown(result)
-    assert bars(path).exit_code == 0
-
-
 def test_an_empty_time_range_passes_but_a_file_without_valid_rows_fails(tmp_path: Path) -> None:
     path = text_file(tmp_path / "b.csv", bar_lines(0, 1))
     outside = bars(path, "--from", "2018-01-01")
     assert outside.exit_code == 0
     assert "0 dropped, 2 outside the requested time" in shown(outside)
     assert "nothing was written" in shown(outside)
-    bad = bars(text_file(tmp_path / "c.csv", f"{bar_lines()}{LATER},nan,1,1,1,1\n"), "--interval", "1m")
+    bad = bars(text_file(tmp_path / "c.csv", f"{bar_lines()}{LATER},nan,1,1,1,1\n"), "--interval", "1m", *LENIENT)
     assert isinstance(bad.exception, ArchiveError)
     assert "contains no valid row" in str(bad.exception)
     assert not (tmp_path / "archive").exists()
@@ -135,17 +128,17 @@ def test_a_missing_file_exits_2_without_a_traceback(tmp_path: Path) -> None:
 def test_markup_and_control_characters_in_a_file_are_printed_escaped(tmp_path: Path) -> None:
     lines = '{"ts":"2017-03-01","id":"1","text":"good"}\n[bold]\x1b[2J\u202e\n'
     path = text_file(tmp_path / "t.jsonl", lines)
-    result = run("tweets", path, "--into", tmp_path / "archive", "--key", "BTC", "--source", "s")
+    result = run("tweets", path, "--into", tmp_path / "archive", "--key", "BTC", "--source", "s", *LENIENT)
     assert result.exit_code == 0
     assert "row 2: [bold]\\x1b[2J\\u202e" in shown(result)
 
 
-def test_a_failing_file_keeps_the_files_imported_before_it(tmp_path: Path) -> None:
+def test_a_failing_file_keeps_the_others_from_being_imported(tmp_path: Path) -> None:
     good = text_file(tmp_path / "a.jsonl", '{"ts":"2017-03-01","id":"1","text":"good"}\n')
     bad = text_file(tmp_path / "b.jsonl", '{"ts":"2017-03-01"}\n')
     result = run("tweets", good, bad, "--into", tmp_path / "archive", "--key", "BTC", "--source", "s")
     assert isinstance(result.exception, ArchiveError)
-    assert [row["text"] for row in rows(tmp_path / "archive", "tweets")] == ["good"]
+    assert not (tmp_path / "archive").exists()
 
 
 def test_importing_a_folder_reports_each_file_and_what_it_skipped(tmp_path: Path) -> None:

@@ -121,9 +121,10 @@ def _replay(archive: Path) -> str:
 def _import(path: Path, into: Path) -> str:
     kind = path.name.partition(".")[0]
     if kind in ("news", "tweets"):
-        settings = Settings(kind=kind, key="BTC", source="x")  # type: ignore[arg-type]
+        settings = Settings(kind=kind, key="BTC")  # type: ignore[arg-type]
     else:
         settings = Settings(kind="ticks" if path.name == BINANCE else "bars", instrument="X@y")
+    settings = msgspec.structs.replace(settings, max_lost_pct=100)
     rows = sum(report.rows_kept for report in import_files([path], into, settings))
     return "imported" if rows else "empty"
 

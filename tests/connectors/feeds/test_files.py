@@ -97,7 +97,10 @@ def test_a_followed_row_yields_the_same_event_as_an_import(tmp_path: Path) -> No
     path = tmp_path / "news.jsonl"
     path.write_bytes(lines(*records))
     events = followed(path, count=3).events
-    imported(text_file(tmp_path / "n.jsonl.gz", lines(*records).decode()), Settings(kind="news", key="BTC", source="s"))
+    imported(
+        text_file(tmp_path / "n.jsonl.gz", lines(*records).decode()),
+        Settings(kind="news", key="BTC", source="s", symbol="*"),
+    )
     archived = rows(tmp_path / "archive", "news")
     for event, each in zip(events, archived, strict=True):
         del each["observed_at"]

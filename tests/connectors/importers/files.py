@@ -15,10 +15,11 @@ from quorum.connectors.importers.report import Report
 from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings
 
-BARS = Settings(kind="bars", instrument="BTC/USD@test")
-TICKS = Settings(kind="ticks", instrument="BTC/USD@test")
-TWEETS = Settings(kind="tweets", key="BTC", source="someone")
-NEWS = Settings(kind="news", key="BTC", source="paper")
+BARS = Settings(kind="bars", instrument="BTC/USD@test", max_lost_pct=100)
+TICKS = Settings(kind="ticks", instrument="BTC/USD@test", max_lost_pct=100)
+TWEETS = Settings(kind="tweets", key="BTC", source="someone", max_lost_pct=100)
+NEWS = Settings(kind="news", key="BTC", source="paper", max_lost_pct=100)
+"""These accept any loss, because one bad row is a large share of a small file."""
 START_S = 1_500_000_000
 START = START_S * 1_000_000_000
 MINUTE = 60_000_000_000
@@ -46,11 +47,9 @@ def zip_file(path: Path, **members: str) -> Path:
     return path
 
 
-def imported(
-    path: Path, settings: Settings, root: Path | None = None, *, dry: bool = False, strict: bool = False
-) -> list[Report]:
+def imported(path: Path, settings: Settings, root: Path | None = None, *, dry: bool = False) -> list[Report]:
     """Import one file into `root`, by default an archive beside the file."""
-    return list(import_files([path], root or path.parent / "archive", settings, dry=dry, strict=strict))
+    return list(import_files([path], root or path.parent / "archive", settings, dry=dry))
 
 
 def rows(root: Path, kind: str) -> list[dict[str, Any]]:

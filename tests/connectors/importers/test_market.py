@@ -157,11 +157,9 @@ def daily_lines(time: str) -> str:
     return HEADER + "".join(f"2012-09-{day:02}{time},10,12,9,11,5\n" for day in (4, 5, 6, 7, 10))
 
 
-def test_a_time_zone_does_not_shift_dates(tmp_path: Path) -> None:
-    settings = msgspec.structs.replace(BARS, tz="America/New_York")
-    (report,) = imported(text_file(tmp_path / "b.csv", daily_lines("")), settings)
+def test_a_date_is_that_day_in_utc(tmp_path: Path) -> None:
+    (report,) = imported(text_file(tmp_path / "b.csv", daily_lines("")), BARS)
     assert (report.first, report.last) == ("2012-09-05T00:00:00Z", "2012-09-11T00:00:00Z")
-    assert "--tz America/New_York has no effect on dates: each is stored as that day in UTC" in report.notes
 
 
 def test_notes_daily_bars_that_close_long_before_a_daily_question(tmp_path: Path) -> None:
@@ -177,7 +175,7 @@ def test_reads_times_in_a_custom_format(tmp_path: Path) -> None:
     (report,) = imported(text_file(tmp_path / "b.csv", content), settings)
     assert (report.first, report.last, report.rows_dropped) == ("2022-01-01T01:01:00Z", "2022-01-02T01:01:00Z", 1)
     days = HEADER + "09/04/2012,10,12,9,11,5\n09/05/2012,10,12,9,11,5\n"
-    settings = msgspec.structs.replace(settings, time_format="%m/%d/%Y", interval_ns=0)
+    settings = msgspec.structs.replace(settings, time_format="%m/%d/%Y", interval_ns=0, tz="")
     (report,) = imported(text_file(tmp_path / "d.csv", days), settings)
     assert report.first == "2012-09-05T00:00:00Z"
 

@@ -84,6 +84,6 @@ def test_keeps_every_tweet_and_drops_news_without_a_title(shared_data: Data, tmp
 
 def test_keeps_a_tweet_for_each_stock_that_it_mentions(shared_data: Data, tmp_path: Path) -> None:
     path = shared_data("text/stocknet/tweets.jsonl.gz")
-    (report,) = imported(path, Settings(kind="tweets", source="x"), tmp_path, dry=True)
+    (report,) = imported(path, Settings(kind="tweets"), tmp_path, dry=True)
     assert report.rows_kept == report.rows_read == 43_886
     assert len(report.keys) == 10

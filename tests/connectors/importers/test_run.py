@@ -98,14 +98,11 @@ def test_a_file_can_be_imported_for_two_instruments(tmp_path: Path) -> None:
     assert len(rows(tmp_path / "archive", "bars")) == 4
 
 
-def test_a_dry_run_and_a_strict_import_of_a_bad_row_write_nothing(tmp_path: Path) -> None:
+def test_a_dry_run_writes_nothing(tmp_path: Path) -> None:
     path = text_file(tmp_path / "b.csv", bar_lines(0, 1) + f"{START // 10**9 + 600},nan,12,9,11,5\n")
     (dry,) = imported(path, BARS, dry=True)
-    (strict,) = imported(path, BARS, strict=True)
-    assert dry.rows_dropped == strict.rows_dropped == 1
+    assert dry.rows_dropped == 1
     assert not (tmp_path / "archive").exists()
-    imported(text_file(tmp_path / "good.csv", bar_lines(0, 1)), BARS, strict=True)
-    assert len(rows(tmp_path / "archive", "bars")) == 2
 
 
 DAMAGED = {
@@ -220,11 +217,3 @@ def test_an_instrument_can_be_named_after_its_file(tmp_path: Path) -> None:
     paths = [text_file(tmp_path / f"{name}.v2.csv", bar_lines(0, 1)) for name in ("AAPL", "GE")]
     reports = import_files(paths, tmp_path / "archive", replace(BARS, instrument="{file}/USD@us"))
     assert [report.keys for report in reports] == [["AAPL/USD@us"], ["GE/USD@us"]]
-
-
-def test_notes_a_time_zone_that_has_no_effect(tmp_path: Path) -> None:
-    counts = text_file(tmp_path / "c.csv", bar_lines(0, 1))
-    walls = text_file(tmp_path / "w.csv", bar_lines() + "".join(f"2017-07-14T02:4{i},1,1,1,1,1\n" for i in (0, 1)))
-    for path, is_noted in ((counts, True), (walls, False)):
-        (report,) = imported(path, replace(BARS, tz="Europe/Paris"))
-        assert any("--tz Europe/Paris has no effect" in note for note in report.notes) == is_noted

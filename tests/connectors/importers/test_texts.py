@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from quorum.connectors.importers.report import Report
 from quorum.connectors.importers.settings import Settings
@@ -18,6 +19,8 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import MAX_TEXT_CHARS
 from tests.connectors.importers.files import NEWS, TWEETS, imported, rows, text_file
+
+SIGNED = replace(TWEETS, source="")
 
 
 def import_texts(folder: Path, settings: Settings, *records: dict[str, Any]) -> tuple[list[dict[str, Any]], Report]:
@@ -29,7 +32,7 @@ def import_texts(folder: Path, settings: Settings, *records: dict[str, Any]) -> 
 def test_a_tweet_keeps_its_fields(tmp_path: Path) -> None:
     (tweet,), _ = import_texts(
         tmp_path,
-        TWEETS,
+        SIGNED,
         {"id": "9", "author": "a", "text": "RT @b up\n🚀", "followers": 5, "retweets": None, "url": "u"},
     )
     assert tweet == {
@@ -67,7 +70,7 @@ def test_rejects_texts_without_an_author_or_a_key(tmp_path: Path) -> None:
 def test_tweets_are_keyed_by_their_own_symbols_if_no_key_is_set(tmp_path: Path) -> None:
     found, report = import_texts(
         tmp_path,
-        Settings(kind="tweets", source="s"),
+        Settings(kind="tweets", source="s", max_lost_pct=100),
         {"id": "1", "symbol": "AAPL", "text": "x"},
         {"id": "1", "symbol": "JPM", "text": "x"},
         {"id": "2", "symbol": None, "text": "x"},
@@ -78,7 +81,7 @@ def test_tweets_are_keyed_by_their_own_symbols_if_no_key_is_set(tmp_path: Path) 
 
 def test_removes_control_characters_and_keeps_bidi_overrides_out_of_names(tmp_path: Path) -> None:
     (tweet,), report = import_texts(
-        tmp_path, TWEETS, {"id": "1\u202e", "author": "\u202eevil\x1b", "text": "a\x1b[2Jb\u202ec\x00"}
+        tmp_path, SIGNED, {"id": "1\u202e", "author": "\u202eevil\x1b", "text": "a\x1b[2Jb\u202ec\x00"}
     )
     assert (tweet["id"], tweet["author"], tweet["text"]) == ("1", "evil", "a[2Jb\u202ec")
     assert "author: control characters removed in 1 rows" in report.notes
@@ -121,7 +124,7 @@ def test_kept_texts_are_valid_and_every_row_is_counted(
         who = "author" if kind is TweetPosted else "source"
         found, report = import_texts(
             tmp_path_factory.mktemp("any"),
-            settings,
+            settings if any(not name.strip(" ") for name, _, _ in texts) else replace(settings, source=""),
             *({who: name, field: words, "id": id_} for name, words, id_ in texts),
         )
         for row in found:

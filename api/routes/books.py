@@ -78,6 +78,7 @@ class Moment(msgspec.Struct, frozen=True, kw_only=True):
     first_seq: int
     last_seq: int
     first_at: int
+    """Time of the first price in the loaded log."""
     last_at: int
     previous_decision: int | None
     """Position of the nearest earlier event in the group `decisions`."""
@@ -113,7 +114,7 @@ async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Positi
         state=timeline.state_at(seq),
         first_seq=first,
         last_seq=timeline.last_seq,
-        first_at=timeline.time_at(first),
+        first_at=timeline.priced[0],
         last_at=timeline.now,
         previous_decision=earlier[0].seq if earlier and earlier[0].seq >= first else None,
         next_decision=later[0].seq if later else None,
@@ -172,11 +173,11 @@ async def get_chart(
     end: Time = None,
     candles: Annotated[int, Query(ge=10, le=5_000, description="About how many candles to return at most.")] = 1_000,
 ) -> Json:
-    """Return candles, fills, stops, halts, equity and drawdown of a time span, by default of the whole loaded log."""
+    """Return candles, fills, stops, halts, equity and drawdown of a time span, by default from the first price on."""
     known = list(dict.fromkeys((*(each.id for each in timeline.book.instruments), *timeline.market)))
     if instrument and instrument not in known:
         raise NotFoundError(f"the book has no instrument {instrument[:80]!r}, only {', '.join(known)}")
-    first, last = timeline.time_at(timeline.first_seq), timeline.now
+    first, last = timeline.priced[0], timeline.now
     end = last if end is None else min(max(end, first), last)
     return Json(chart_of(timeline, instrument or known[0], min(max(start or 0, first), end), end, candles))
 

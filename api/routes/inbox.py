@@ -95,7 +95,8 @@ async def get_inbox(
             inbox.texts.append(_item(source.id, flagged, timeline.at(flagged.seq, flagged.cause)))
         inbox.lessons.extend(_lessons(source.id, timeline))
         if not timeline.is_sampled:
-            inbox.coverage.extend(_coverage(source.id, timeline, each.id, now) for each in timeline.book.instruments)
+            span = timeline.priced if source.kind == "run" else (timeline.time_at(timeline.first_seq), now)
+            inbox.coverage.extend(_coverage(source.id, timeline, each.id, *span) for each in timeline.book.instruments)
         if source.kind == "run":
             alerts: list[Event] = timeline.up_to(timeline.last_seq, MAX_ITEMS, (AlertRaised, ProcessingFailed))
             inbox.alerts.extend(_item(source.id, each) for each in reversed(alerts))
@@ -124,8 +125,8 @@ def _lessons(book: str, timeline: Timeline) -> Iterator[LessonItem]:
             yield LessonItem(book=book, event=event, sentence=describe(event), status=lesson.status, evidence=lines)
 
 
-def _coverage(book: str, timeline: Timeline, instrument: str, now: int) -> Coverage:
-    start, prices = timeline.time_at(timeline.first_seq), timeline.market.get(instrument)
+def _coverage(book: str, timeline: Timeline, instrument: str, start: int, now: int) -> Coverage:
+    prices = timeline.market.get(instrument)
     times = np.concatenate(([start], prices.times, [now])) if prices else np.array([start, now])
     bar_ns = (prices.shortest_bar_ns if prices else 0) or timeline.book.features.bar_s * NS_PER_S
     pauses = np.diff(times)

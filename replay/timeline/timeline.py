@@ -203,6 +203,14 @@ class Timeline:
             times.append(self.events[events - 1].observed_at)
         return max([self._clock_at(seq), *times])
 
+    @property
+    def priced(self) -> tuple[int, int]:
+        """When the loaded log has its first and its last price, in ns. Texts and the clock may lie far outside."""
+        start, held = self.time_at(min(self.first_seq, self.last_seq)), self.market.values()
+        first = min((each.times.item(0) for each in held), default=start)
+        last = max((each.times.item(-1) for each in held), default=self.now)
+        return max(start, first), max(start, last)
+
     def _clock_at(self, seq: int) -> int:
         ticks = bisect_right(self._clock_seqs, seq)
         return self._clock_times[ticks - 1] if ticks else 0

@@ -93,6 +93,11 @@ class TimeChart extends HTMLElement {
     const before = this.#series; // removed last, because a pane disappears with its last series
     this.#series = panes.flatMap((pane, index) => pane.series.map((each) => this.#add(each, pane, index, theme)));
     for (const series of before) this.#chart.removeSeries(series);
+    // A marker keeps the place that its time has on the axis now, and every series added or removed shifts the places.
+    panes.flatMap((pane) => pane.series).forEach(({ markers }, n) => {
+      const coloured = markers?.map((marker) => ({ ...marker, color: theme(marker.colour) }));
+      if (coloured) charts.createSeriesMarkers(this.#series[n], coloured, { autoScale: false });
+    });
     this.#chart.panes().forEach((pane, index) => {
       pane.setStretchFactor(panes[index].height);
       pane.priceScale("right").applyOptions({ scaleMargins: { top: index ? 0.26 : 0.1, bottom: 0.08 } });
@@ -109,10 +114,6 @@ class TimeChart extends HTMLElement {
     series.setData(wanted.points);
     if (wanted === pane.series[0]) series.attachPrimitive(title(visible(pane.title), this.#chart.options().layout));
     if (wanted.levels) series.attachPrimitive(levels(wanted.levels, this.#chart.timeScale(), series, theme));
-    if (wanted.markers) {
-      const markers = wanted.markers.map((marker) => ({ ...marker, color: theme(marker.colour) }));
-      charts.createSeriesMarkers(series, markers, { autoScale: false });
-    }
     return series;
   }
 

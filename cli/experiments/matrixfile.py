@@ -14,6 +14,7 @@ from quorum.cli.replay.sweep import parse_vary
 from quorum.cli.span import parse_span
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.connectors.store.protocol import place_of
+from quorum.experiments.matrix.folds import joined
 from quorum.experiments.matrix.plan import BookFile, Plan, Window
 from quorum.experiments.matrix.spec import Matrix, RankBy
 from quorum.replay.sweep import MEASURING, check_comparable, settings_of
@@ -48,7 +49,7 @@ def load_plan(path: Path) -> Plan:
     for setting in MEASURING:
         if len({getattr(book, setting) for book in built}) > 1:
             raise BookError(f"{path}: its books differ in {setting}, so they are measured differently; use one value")
-    return Plan(path.stem, matrix, books, settings, periods, built[0].periods_per_year)
+    return Plan(path.stem, matrix, books, settings, joined(periods, list(books.values())), built[0].periods_per_year)
 
 
 def _periods(matrix: Matrix) -> tuple[Window, ...]:

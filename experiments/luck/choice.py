@@ -21,7 +21,7 @@ from quorum.connectors.files.plain import check_plain
 from quorum.experiments.luck.verdict import Verdict, judge
 from quorum.replay.measures.caveats import of_intervals
 from quorum.replay.measures.comparison import ranked
-from quorum.replay.measures.curves import counted_days, returns_on
+from quorum.replay.measures.curves import counted_days, returns_on, returns_per_year
 from quorum.replay.report.compare import Finished
 from quorum.replay.report.results import priced_of, trial_of_run
 from quorum.replay.rundir import BOOK, RunDir
@@ -67,7 +67,8 @@ class Choice(NamedTuple):
         chosen = self.chosen
         trials = max(count_trials(chosen.trials), chosen.trials_then) + other_trials
         column = self.rows.index(chosen.row)
-        verdict = judge(self.returns, column, trials, chosen.periods_per_year, self.market, trades=chosen.trades)
+        yearly = returns_per_year(self.days, chosen.periods_per_year)
+        verdict = judge(self.returns, column, trials, yearly, self.market, trades=chosen.trades)
         return msgspec.structs.replace(verdict, caveats=chosen.caveats)
 
 

@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -66,7 +67,7 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
         idle = [_unchosen(holdout, training[holdout.split])] * plan.matrix.seeds * plan.matrix.samples
         outcomes = [runner.outcomes[row] for row in rows[holdout]] if holdout in rows else idle
         market = markets[training[holdout.split][0].candidate.book]
-        tested[holdout] = [_against(market, one) for one in outcomes]
+        tested[holdout] = [_against(market, one, holdout.window) for one in outcomes]
     return Findings(ranking, training, tested)
 
 
@@ -80,11 +81,17 @@ def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, fl
     return {at: change for one in whole for at, change in zip(one.days, one.market, strict=True)}
 
 
-def _against(market: dict[int, float], test: Outcome) -> Outcome:
-    """Return the outcome of a test window with these returns as its market."""
+def _against(market: dict[int, float], test: Outcome, window: Window) -> Outcome:
+    """Return the outcome of a test window, with the returns of the window's days as its market.
+
+    A day that the window's own run did not count, such as a lone Saturday, is added to the counted day before it.
+    """
     if not market and not test.failure:
         return failure("all runs of its book over the whole period failed")
-    return replace(test, market=tuple(market.get(at, 0.0) for at in test.days))
+    growth, (first, last) = [1.0] * len(test.days), window.days
+    for at in range(first, last + 1) if test.days else ():
+        growth[max(bisect_right(test.days, at) - 1, 0)] *= 1 + market.get(at, 0.0)
+    return replace(test, market=tuple(each - 1 for each in growth))
 
 
 def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Candidate]]:
@@ -178,6 +185,6 @@ def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -
     distinct = {}
     for candidate, listed in preview.asking.items():
         for row in plan.rows(candidate, windows):
-            book, span = drawn(listed, row.seed, row.sample), Span(plan.books[candidate.book].archive, *row.window)
+            book, span = drawn(listed, row.seed, row.sample), Span(plan.books[candidate.book].archive, *row.window[:3])
             distinct[questions(book, span)] = book, span
     return [each for book, span in distinct.values() for each in estimate(book, span, cassette, lambda _: None)]

@@ -70,8 +70,9 @@ def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[Row])
     outcomes, settings = [runner.outcomes[row] for row in rows], [row.candidate.setting for row in rows]
     columns: dict[str, Any] = {"row": range(len(rows))}
     columns |= {name: _column([setting[name] for setting in settings]) for name in settings[0]}
-    for side, name in enumerate(("start", "end")):
-        columns[name] = pa.array([row.window[side] for row in rows], pa.timestamp("ns", "UTC"))
+    for name in ("start", "end"):
+        times = [getattr(row.window, name) for row in rows]  # a datetime cannot hold the 1 ns after midnight
+        columns[name] = pa.array([at and at - at % 1_000 for at in times], pa.timestamp("ns", "UTC"))
     for name, splits in _roles(folds, found).items():
         columns[name] = pa.array([splits.get((row.candidate, row.window), []) for row in rows], pa.list_(pa.int64()))
     columns |= {"seed": [row.seed for row in rows], "sample": [row.sample for row in rows]}

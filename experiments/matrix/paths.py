@@ -17,6 +17,7 @@ from quorum.experiments.matrix.folds import Folds, Holdout
 from quorum.experiments.matrix.runner import Runner
 from quorum.experiments.matrix.scoring import Metrics, chained, winner
 from quorum.replay.formats import day, number, percent
+from quorum.replay.measures.curves import returns_per_year
 from quorum.replay.measures.trades import parse_iso
 from quorum.replay.sweep import Outcome
 from quorum.schemas.base import NS_PER_DAY
@@ -40,7 +41,8 @@ def median_path(folds: Folds, found: Findings, paths: Sequence[Metrics], periods
     tests = [found.tested[each][0] for each in folds.paths[middle]]
     own, market = np.concatenate([one.returns for one in tests]), np.concatenate([one.market for one in tests])
     # No choice has seen these days, so they are a single trial.
-    judged = verdict.judge(own[:, None], 0, 1, periods_per_year, market, trades=sum(one.trades for one in tests))
+    yearly = returns_per_year([at for one in tests for at in one.days], periods_per_year)
+    judged = verdict.judge(own[:, None], 0, 1, yearly, market, trades=sum(one.trades for one in tests))
     held = chained([replace(one, returns=one.market, metrics={}) for one in tests], periods_per_year)
     return MedianPath(middle, held, judged.figures)
 
@@ -85,7 +87,12 @@ def _edge(edge: verdict.Figures | None) -> str:
 
 
 def restart_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str]:
-    """Yield a warning if a path goes on where a book without restarts would have stopped."""
+    """Yield where a path differs from a book without restarts: it drops positions, and goes on after a stop."""
+    if dropped := sum(found.tested[each][0].ends_open for path in folds.paths for each in path[:-1]):
+        yield (
+            f"Test windows that ended with an open position: {dropped:,}. The next one starts flat, so the book misses"
+            " any gap before its first fill there, which buy and hold does not."
+        )
     if stops := [stop for path in folds.paths if (stop := _first_stop(runner, found, path))]:
         at, growth = min(stops)
         where = f" in {len(stops)} of {len(folds.paths)} chains of test windows, first" if len(folds.paths) > 1 else ""

@@ -79,7 +79,7 @@ class Runner:
         return self._built[candidate]
 
     def _job(self, row: Row) -> Job:
-        candidate, (start, end, warm_from) = row.candidate, row.window
+        candidate, (start, end, warm_from, _) = row.candidate, row.window
         book = self.books[row] = drawn(self._book(candidate), row.seed, row.sample)
         cassette = self._asker.cassette if asked_outside(book) else None
         sources = Sources(

@@ -10,7 +10,7 @@ import numpy as np
 
 from quorum.experiments.matrix.plan import Candidate
 from quorum.experiments.matrix.spec import RankBy
-from quorum.replay.measures.curves import Curve
+from quorum.replay.measures.curves import Curve, returns_per_year
 from quorum.replay.measures.metrics import CURVE_METRICS, measure
 from quorum.replay.sweep import Outcome
 from quorum.schemas.base import NS_PER_DAY
@@ -67,8 +67,9 @@ def winner(ranking: Sequence[Score]) -> Score | None:
 def chained(outcomes: Sequence[Outcome], periods_per_year: int) -> Metrics:
     """Measure runs as if each began with the equity at which the one before it ended."""
     daily = tuple(change for outcome in outcomes for change in outcome.returns)
-    times = np.arange(len(daily) + 1) * (365 * NS_PER_DAY // periods_per_year)
-    metrics = measure(CURVE_METRICS, Curve(times, np.cumprod(1 + np.array((0.0, *daily))), daily, periods_per_year))
+    yearly = returns_per_year([at for outcome in outcomes for at in outcome.days], periods_per_year)
+    times = np.arange(len(daily) + 1) * (365 * NS_PER_DAY // yearly)
+    metrics = measure(CURVE_METRICS, Curve(times, np.cumprod(1 + np.array((0.0, *daily))), daily, yearly))
     # Daily returns miss the lows within a day, which each run knows.
     depth = max(each.get(DRAWDOWN) or 0.0 for each in (metrics, *(outcome.metrics for outcome in outcomes)))
     growth = metrics["cagr_pct"]

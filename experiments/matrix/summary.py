@@ -25,6 +25,7 @@ from quorum.replay.formats import day
 from quorum.replay.measures.caveats import of_intervals
 from quorum.replay.measures.comparison import sweep_caveats
 from quorum.replay.sweep import Outcome, Setting
+from quorum.schemas.base import NS_PER_DAY
 
 HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."
 MAX_WINDOWS_NAMED = 3
@@ -115,8 +116,7 @@ def _entry(one: Score) -> Entry:
 
 
 def _dates(window: Window) -> str:
-    start, end, _ = window
-    return f"{day(start or 0)} to {day((end or 0) - 1)}"
+    return " to ".join(day(each * NS_PER_DAY) for each in window.days)
 
 
 def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:

@@ -23,6 +23,7 @@ class Curve(NamedTuple):
     daily: tuple[float, ...]
     """Returns from one UTC midnight to the next, as fractions; see `daily_returns`. Empty if trading stopped early."""
     periods_per_year: int
+    """Number of such returns in a year; see `returns_per_year`."""
     is_stopped: bool = False
     """Whether trading stopped before the end of the run. If so, nothing is annualized."""
 
@@ -51,15 +52,32 @@ def counted_days(times: Ints, periods_per_year: int, priced_days: Ints) -> Ints:
     """Return the days, since 1970, that have a return.
 
     With 365 periods a year, every calendar day counts. With 252, only days of the market's week with a price count;
-    changes on other days are added to the counted day before them.
+    changes on other days are added to the counted day before them. If prices come less often than daily, as weekly bars
+    do, only their days count. The first day does not count if it has nothing but the starting price.
     """
     if len(times) == 0:
         return times
     days = _ending(times) // NS_PER_DAY
     counted: Ints = np.arange(days[0], days[-1] + 1)
-    if periods_per_year != 365:  # noqa: PLR2004 - the book's own constant
-        counted = counted[np.isin(_weekday(counted), _market_week(priced_days)) & np.isin(counted, priced_days)]
-    return counted
+    is_priced = np.isin(counted, priced_days)
+    if _usual_step(priced_days) > 1:
+        return counted[is_priced]
+    if periods_per_year == 365:  # noqa: PLR2004 - the book's own constant
+        return counted[1:] if is_priced.any() and not is_priced[0] else counted
+    is_open = is_priced & np.isin(_weekday(counted), _market_week(priced_days))
+    return counted[is_open if is_open.any() else is_priced]
+
+
+def returns_per_year(days: Ints | Sequence[int], periods_per_year: int) -> int:
+    """Return how many returns make a year: 52 if the `counted_days` are a week apart, the book's number if daily."""
+    step = _usual_step(days)
+    return periods_per_year if step == 1 else max(1, round(365 / step))
+
+
+def _usual_step(days: Ints | Sequence[int]) -> int:
+    """Return the median number of days from one to the next. A single step may be a weekend, and counts as 1."""
+    steps = np.sort(np.diff(np.unique(days)))
+    return int(steps[(len(steps) - 1) // 2]) if len(steps) > 1 else 1
 
 
 def _closes(times: Ints, values: Floats, days: Ints) -> list[float]:

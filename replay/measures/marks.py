@@ -13,7 +13,8 @@ import numpy as np
 from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Floats, Ints
 from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, subtract, total
-from quorum.replay.measures.curves import Curve, daily_returns
+from quorum.replay.measures.curves import Curve, counted_days, daily_returns, returns_per_year
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 
@@ -34,9 +35,16 @@ class Priced(NamedTuple):
     """When prices were available; nothing can be traded before the first or after the last. Times in ns."""
 
     days: Ints
-    """Days since 1970 with at least one price."""
+    """Days since 1970 with a price after the first. Midnight belongs to the day that it ends."""
     first: int
     last: int
+
+    @classmethod
+    def at(cls, times: Sequence[Ints]) -> Priced:
+        """Summarize the times of prices, which come in ascending parts."""
+        first, last = min((int(at[0]) for at in times), default=0), max((int(at[-1]) for at in times), default=0)
+        days = [np.unique((at[at > first] - 1) // NS_PER_DAY) for at in times]
+        return cls(np.unique(np.concatenate(days)) if days else np.empty(0, np.int64), first, last)
 
 
 def marks_of(
@@ -136,6 +144,7 @@ def curve_of(book: Book, priced: Priced, times: Ints, values: Floats, end: int |
     """Build the curve that measures are computed from. `end` is when trading stopped early, in ns."""
     periods = book.periods_per_year
     if end is None:
-        return Curve(times, values, daily_returns(times, values, periods, priced.days), periods)
+        yearly = returns_per_year(counted_days(times, periods, priced.days), periods)
+        return Curve(times, values, daily_returns(times, values, periods, priced.days), yearly)
     count = marks_until(times, end)
     return Curve(times[:count], values[:count], (), periods, is_stopped=True)

@@ -118,7 +118,7 @@ def _cagr_pct(curve: Curve) -> float | None:
     CURVE_METRICS,
     "Volatility, annualized",
     "%",
-    "sd(r) · √P; r the daily returns, sd with n - 1, P the book's trading days a year",
+    "sd(r) · √P; r the daily returns, sd with n - 1, P their number in a year",
     "Bacon 2008",
     null=NO_VARIANCE,
 )

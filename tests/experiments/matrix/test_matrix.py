@@ -193,7 +193,7 @@ def test_a_path_says_where_a_book_without_restarts_would_have_stopped(lab: Lab) 
     limit = 1.5 * max(row["max_drawdown_pct"] for row in lab.rows() if row["start"])
     returns = 100 * (np.cumprod([row["end_equity"] / 100_000 for row in tests]) - 1)
     first = int(np.argmax(returns < -limit))
-    expected = f"would have stopped by {tests[first]['start']:%Y-%m-%d}, at a return of {percent(returns[first])}."
+    expected = f"would have stopped by {day(DAY + (first + 1) * NS_PER_DAY)}, at a return of {percent(returns[first])}."
     for action, warnings in (("stop", 1), ("alert", 0)):
         breakers = {"max_drawdown_pct": limit, "actions": {"drawdown": action}}
         lab.write_book(venue=BOOK["venue"] | {"taker_bps": 100}, breakers=breakers)

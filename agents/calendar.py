@@ -43,6 +43,10 @@ class Calendar:
         """Return when the next session starts, or the horizon if none does before."""
         return next((start for start, _ in self._sessions(now) if start > now), now + HORIZON_DAYS * NS_PER_DAY)
 
+    def early_closes(self) -> list[int]:
+        """Return when the venue closes early, in ns, in order."""
+        return sorted(self._utc((day or 0) * DAY_S + time_s) for day, time_s in self._early.items())
+
     def _sessions(self, now: int) -> Iterator[tuple[int, int]]:
         """Yield the start and the end of each session in ns, from the day before `now` on."""
         today = now // NS_PER_DAY

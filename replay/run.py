@@ -34,13 +34,14 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import DecisionLog, NoLog, open_log
 from quorum.replay.measures import caveats
 from quorum.replay.measures.cautions import cautions
+from quorum.replay.measures.markets.unmodeled import unmodeled
 from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import TradingWatch
 from quorum.replay.measures.trades import iso
 from quorum.replay.pace import WallPacer
 from quorum.replay.report.outputs import finish, write_summary
-from quorum.replay.report.results import NO_EVENT, Summary, Unlogged, days, trial_of_run
-from quorum.replay.rundir import BOOK, LOG, new_run
+from quorum.replay.report.results import NO_EVENT, Summary, Unlogged, days, priced_of, trial_of_run
+from quorum.replay.rundir import BOOK, LOG, Prices, new_run
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.replay.trials import record_trials
 from quorum.schemas.base import NS_PER_S
@@ -144,8 +145,7 @@ class Run:
         inputs = archived_inputs(source)
         try:
             for frame in engine.run(self._frames(), inputs):
-                if settings.log != "none":
-                    prices.process(frame, engine.rows)
+                prices.process(frame, engine.rows)
                 show()
         except StoppedError as error:
             log.derived(failure_of(self.book.name, error, engine.now))
@@ -154,7 +154,7 @@ class Run:
             inputs.close()
             log_sha256 = log.close()
         if isinstance(log, NoLog):
-            summary = self._unlogged(engine, gateway, log, watch, self._timing(engine, began))
+            summary = self._unlogged(engine, gateway, log, watch, prices.prices(), self._timing(engine, began))
             write_summary(summary, out)
             return summary
         prices.write(out / "prices.parquet")
@@ -200,21 +200,28 @@ class Run:
         )
 
     def _unlogged(
-        self, engine: Engine, gateway: ReplayGateway, log: NoLog, watch: TradingWatch, run_timing: dict[str, object]
+        self,
+        engine: Engine,
+        gateway: ReplayGateway,
+        log: NoLog,
+        watch: TradingWatch,
+        prices: Prices,
+        run_timing: dict[str, object],
     ) -> Unlogged:
         """Return the summary of a run without a log."""
         if log.started_at is None:
             raise ArchiveError(f"{self.settings.out}: {NO_EVENT}")
         orders, equity, currency = log.counts[OrderRequested], engine.desk.portfolio.equity(), self.book.currency
-        of_trading = caveats.of_trading(self.book, watch, orders, None, (log.started_at, engine.now))
+        start = max(log.started_at, priced_of(prices).first)
+        of_trading = caveats.of_trading(self.book, watch, orders, None, (start, engine.now))
         facts = run_facts(engine, gateway, self._source)
         return Unlogged(
             book=self.book.name,
             currency=currency,
             instruments=tuple(instrument.id for instrument in self.book.instruments),
-            start=iso(log.started_at),
+            start=iso(start),
             end=iso(engine.now),
-            days=days(log.started_at, engine.now),
+            days=days(start, engine.now),
             interrupted=engine.is_partial,
             log="none",
             log_sha256="",
@@ -223,10 +230,11 @@ class Run:
             caveats=(
                 *caveats.final_debt(float(equity), currency),
                 *of_trading,
-                *caveats.cold_start(self.book, log.started_at, facts),
+                *unmodeled(self.book, watch, prices, self._source.unmodeled).values(),
+                *caveats.cold_start(self.book, start, facts),
                 *caveats.of_lake(facts),
             ),
-            stopped=watch.stop(log.started_at, engine.now),
+            stopped=watch.stop(start, engine.now),
             derivatives=watch.derivatives.totals(self.book),
             orders=orders,
             fills=log.counts[OrderFilled],
@@ -247,6 +255,7 @@ def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[s
         "is_cut_off": source.is_cut_off(),
         **({"refused": dict(sorted(refused.items()))} if refused else {}),
         **({"has_session": True} if source.has_session else {}),
+        **({"unmodeled": source.unmodeled} if source.unmodeled else {}),
     }
 
 

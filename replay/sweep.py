@@ -32,6 +32,7 @@ from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.measures.curves import buy_and_hold, counted_days, returns_on
+from quorum.replay.measures.markets.unmodeled import unmodeled
 from quorum.replay.measures.marks import Priced, curve_of, marked_equity
 from quorum.replay.measures.metrics import CURVE_METRICS, measure
 from quorum.replay.measures.prices import PriceSampler
@@ -41,7 +42,7 @@ from quorum.replay.pool import DIED, run_in_order
 from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.trials import Trial, trial_of
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import encode
@@ -94,8 +95,12 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Settings that had no effect on the run, by path, with the reason."""
     unfunded: tuple[str, ...] = ()
     """Perpetuals that were held at a funding time without a rate."""
+    unmodeled: dict[str, str] = {}
+    """Caveats on what the run's markets do that a replay does not model, by kind."""
     trades: int = 0
     """Number of closed round trips."""
+    ends_open: bool = False
+    """Whether a position was open at the end."""
     days: tuple[int, ...] = ()
     """Days since 1970, to the end of the data even if trading stopped before."""
     returns: tuple[float, ...] = ()
@@ -226,16 +231,12 @@ class SharedData:
         source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
         self._frames: list[Frame] = list(source.frames())
         self._inputs: list[Event] = list(archived_inputs(source))
+        self._noted = source.unmodeled
         self._answers = SharedAnswers(sources.verdicts, sources.cassette)
         since = sources.warm_from_ns
         self._past = None if since is None else Past(sources.archive, book, since, sources.start_ns)
         self._sampled: dict[tuple[int, int], Prices] = {}
-        days = [np.unique((frame.observed_at - 1) // NS_PER_DAY) for frame in self._frames]
-        self._priced = Priced(
-            days=np.unique(np.concatenate(days)) if days else np.empty(0, np.int64),
-            first=int(self._frames[0].observed_at[0]) if self._frames else 0,
-            last=int(self._frames[-1].observed_at[-1]) if self._frames else 0,
-        )
+        self._priced = Priced.at([frame.observed_at for frame in self._frames])
 
     def outcome(self, book: Book, setting: Setting) -> Outcome:
         """Replay a book to its end and return the outcome."""
@@ -256,7 +257,8 @@ class SharedData:
             return Outcome(setting=setting, failure=str(error))
         closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))
         outcome = log.outcome(setting, book, self._priced, closes, self._prices(book))
-        return msgspec.structs.replace(outcome, warmed=warmed)
+        caveats = unmodeled(book, log.watch, self._prices(book), self._noted)
+        return msgspec.structs.replace(outcome, warmed=warmed, unmodeled=caveats)
 
     def _prices(self, book: Book) -> Prices:
         """Return the prices at a book's marks."""
@@ -278,7 +280,7 @@ class SweepLog:
         """Equity marks and changes of positions, in order."""
         self._counts = Counter[type[Event]]()
         self._first_clock = 0
-        self._watch, self._settings = TradingWatch(), SettingsWatch()
+        self.watch, self._settings = TradingWatch(), SettingsWatch()
 
     def journal(self, event: Event) -> None:
         """Count an input other than the clock."""
@@ -296,7 +298,7 @@ class SweepLog:
 
     def _count(self, event: Event) -> None:
         self._counts[type(event)] += 1
-        self._watch.apply(event)
+        self.watch.apply(event)
         self._settings.apply(event)
 
     def outcome(
@@ -307,7 +309,7 @@ class SweepLog:
         times, equity = marked_equity(self.accounts, book, self._first_clock, priced, closes)
         changes = [event for event in self.accounts if type(event) is PositionChanged]
         start, end = int(times[0]), int(times[-1])
-        curve = curve_of(book, priced, times, equity, self._watch.stopped_at(start, end))
+        curve = curve_of(book, priced, times, equity, self.watch.stopped_at(start, end))
         days, instruments = counted_days(times, book.periods_per_year, priced.days), list(prices)
         held = buy_and_hold(times, prices, instruments, float(book.cash), book.venue.taker_bps)
         return Outcome(
@@ -318,10 +320,11 @@ class SweepLog:
             fees=float(changes[-1].total_fees) if changes else 0.0,
             end_equity=float(equity[-1]),
             metrics=measure(CURVE_METRICS, curve),
-            stopped=self._watch.stop(start, end),
+            stopped=self.watch.stop(start, end),
             unused=self._settings.unused(book),
-            unfunded=tuple(self._watch.derivatives.unfunded(book, end)),
+            unfunded=tuple(self.watch.derivatives.unfunded(book, end)),
             trades=_round_trips(changes),
+            ends_open=any({change.instrument: change.quantity for change in changes}.values()),
             days=tuple(days.tolist()),
             returns=returns_on(days, times, equity),
             market=returns_on(days, times, held),

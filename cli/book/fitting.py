@@ -17,6 +17,7 @@ from quorum.connectors.inspection.inventory import Inventory, Market, take_inven
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.currencies import currency_of
 from quorum.schemas.errors import ArchiveError, BookError
 
 MAX_INSTRUMENTS = 64
@@ -83,7 +84,7 @@ class Fitted(NamedTuple):
             "ema_fast": fast,
             "ema_slow": slow,
             "every_min": every_min,
-            "mark_every_min": window_min,
+            "mark_every_min": min(window_min, DAY_MIN),
             "window_min": window_min,
             "max_age_s": 60 * window_min,
             "crash_move_pct": float(f"{0.5 * math.sqrt(window_min / HOUR_MIN):.2g}"),
@@ -101,9 +102,8 @@ class Fitted(NamedTuple):
 
     def _currency(self) -> str:
         """Return the quote currency that all instrument names share, or USD if there is none."""
-        quoted = {re.sub(r"^[^/]*/?|:.*$", "", each.id.partition("@")[0]) for each in self.instruments}
-        only = quoted.pop() if len(quoted) == 1 else ""
-        return only if re.fullmatch("[A-Z]{3,5}", only) else "USD"
+        quoted = {currency_of(each.id) for each in self.instruments} - {""}
+        return quoted.pop() if len(quoted) == 1 else "USD"
 
 
 def fitted_to(archive: str, instruments: Sequence[str]) -> Fitted:

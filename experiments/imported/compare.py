@@ -20,7 +20,7 @@ from quorum.replay.measures.trades import Activity
 from quorum.replay.report.compare import METRICS, Finished, MetricPair
 from quorum.replay.rundir import TRIPS
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.contradictions import DOLLARS
+from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.errors import ArchiveError
 
 WITHIN_BARS = 2

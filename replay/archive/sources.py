@@ -12,12 +12,14 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cached_property
 from hashlib import file_digest, sha256
+from itertools import product
 
 import msgspec
 import pyarrow as pa
 
 from quorum.agents.frame import Frame
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
+from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
 from quorum.replay.archive.ahead import prefetch
 from quorum.replay.archive.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
 from quorum.replay.archive.listing import ALWAYS
@@ -139,6 +141,17 @@ class Archive:
         edges = [extent(file) for file in files if file.lo == lo or file.hi == hi]
         times = [time for edge in edges if edge for time in edge]
         return max(self._row_filter.start_ns, min(times)), min(self._row_filter.end_ns, max(times))
+
+    @cached_property
+    def unmodeled(self) -> dict[str, dict[str, list[int]]]:
+        """What imports have noted in the time span, by instrument; see `Report.unmodeled`."""
+        found: dict[str, dict[str, list[int]]] = {}
+        root, span = self._root, range(self._row_filter.start_ns, self._row_filter.end_ns)
+        for report in unmodeled_reports(root.opened[0]) if not root.single_file and UNMODELED in root.folders else ():
+            for key, kind in product(sorted(set(report.keys) & set(self.instruments)), report.unmodeled):
+                known = found.setdefault(key, {})
+                known[kind] = sorted({*known.get(kind, ()), *(at for at in report.unmodeled[kind] if at in span)})
+        return found
 
     def is_cut_off(self) -> bool:
         """Return whether the archive has rows of the instruments in the month before the requested time span."""

@@ -33,6 +33,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     coverage: dict[str, Coverage]
     archive: list[Input]
     doubles_dropped: int
+    unmodeled: dict[str, dict[str, list[int]]] = {}
     is_cut_off: bool = False
     refused: dict[str, int] = {}
     has_session: bool = False

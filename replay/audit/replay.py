@@ -148,6 +148,8 @@ class Repeated:
         if held != stated.run.archive:
             self._trusted.append("what summary.json says about the archive's files, which have changed since")
             facts |= {"archive": stated.run.archive, "doubles_dropped": stated.run.doubles_dropped}
+            facts.pop("unmodeled", None)
+            facts |= {"unmodeled": stated.run.unmodeled} if stated.run.unmodeled else {}
         elif self._left_out:
             raise DivergedError(f"{self._source.root}: contains market events or texts that the run did not read")
         else:

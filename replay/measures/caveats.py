@@ -11,7 +11,7 @@ from quorum.replay.measures.decisions import QuestionRecord
 from quorum.replay.measures.marks import Marks
 from quorum.replay.measures.standstill import TradingWatch
 from quorum.replay.measures.untraded import why_untraded
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 
@@ -106,8 +106,6 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
             f"Entries that risk.max_exposure_pct kept smaller than the rule wanted: {watch.crowded_out:,}. A position"
             " counts against it until its exit has filled."
         )
-    if book.venue.latency_ms and book.features.bar_s * NS_PER_S >= NS_PER_DAY:
-        yield "On an archive of daily bars, any latency moves most fills to the next close; set venue.latency_ms to 0."
     if watch.was_not_amended:
         yield HOW_TO_AMEND
     if (model := model_of(book)) and model.files:

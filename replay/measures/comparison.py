@@ -36,7 +36,8 @@ def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
 
 
 def sweep_caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
-    """Yield what to know before quoting a sweep."""
+    """Yield what to know before quoting a sweep. A caveat that several runs have is worded as for the best."""
     yield from without_effect(outcomes)
+    yield from {kind: text for one in ranked(outcomes)[::-1] for kind, text in one.unmodeled.items()}.values()
     for name in sorted({name for outcome in outcomes for name in outcome.unfunded}):
         yield f"{name} was held at funding times without a rate, and paid nothing then; see `quorum backfill funding`."

@@ -5,7 +5,7 @@ A stored log and a sweep process the same events in the same order, so they give
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from heapq import merge
 from typing import Any, NamedTuple
@@ -17,6 +17,7 @@ from quorum.agents.rules.sizing import When, proposed_again
 from quorum.replay.exchange.holdings import PASSED
 from quorum.replay.log import JOURNAL
 from quorum.replay.measures.derivatives import DerivativesWatch
+from quorum.replay.measures.markets.holdings import Holdings
 from quorum.replay.measures.trades import iso
 from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -69,6 +70,7 @@ class TradingWatch:
         """Numbers of entries that were canceled beyond their stop or target, and that the exposure limit cut."""
         self.answered_at = 0
         """When the book's own rule first answered; 0 if it never did, or the log does not say."""
+        self.holdings: dict[str, Holdings] = defaultdict(Holdings)
         self._filling: dict[str, str] = {}
         """The order that filled last, by instrument."""
         self._refused_from = 0
@@ -118,6 +120,7 @@ class TradingWatch:
         self.derivatives.apply(event)
         if event.reason == "funding":
             return
+        self.holdings[event.instrument].book(event)
         at = event.observed_at
         if not self._open and self._last_fill:
             self._longest_pause = max(self._longest_pause, at - self._last_fill)
@@ -127,6 +130,7 @@ class TradingWatch:
             self._open.remove(event.instrument)
 
     def _on_order_expired(self, event: OrderExpired) -> None:
+        self.holdings[event.key].expired_at.append(event.observed_at)
         self.expired += 1
         self.expired_in_part += self._filling.get(event.key) == event.order
 
@@ -140,6 +144,7 @@ class TradingWatch:
         self.was_not_amended |= event.text == NOT_AMENDED
 
     def _on_trade_approved(self, event: TradeApproved) -> None:
+        self.holdings[event.instrument].approved_at.append(event.observed_at)
         if not event.reduce_only:
             self.refused.clear()
             self.crowded_out += any(clamp.limit == "max_exposure_pct" for clamp in event.clamps)
@@ -150,6 +155,7 @@ class TradingWatch:
         if not self.refused:
             self._refused_from = event.observed_at
         self.refused[event.reason, event.limit] += 1
+        self.holdings[event.instrument].refused[f"{event.reason} {event.limit}".strip()] += 1
 
     def _on_breaker_tripped(self, event: BreakerTripped) -> None:
         row = BREAKERS.get(event.rule)

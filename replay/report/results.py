@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import msgspec
-import numpy as np
 
 from quorum.agents.frame import Floats
 from quorum.replay.explain.evidence import Reasons
@@ -26,6 +25,7 @@ from quorum.replay.measures.decisions import (
     read_signals,
 )
 from quorum.replay.measures.derivatives import Derivatives
+from quorum.replay.measures.markets.unmodeled import Noted, unmodeled
 from quorum.replay.measures.marks import Marks, Priced, curve_of, marks_of, marks_until
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.replay.measures.standstill import Stop, TradingWatch
@@ -166,6 +166,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
         caveats=(
             *debt_caveats(marks, book.currency, has_margin=book.has_derivatives),
             *of_trading(book, watch, orders, questions, (start, end)),
+            *unmodeled(book, watch, prices, cast("Noted", facts.get("unmodeled", {}))).values(),
             *cold_start(book, start, facts),
             *of_lake(facts),
         ),
@@ -209,12 +210,7 @@ def _drawdown_span(marks: Marks) -> DrawdownSpan | None:
 
 def priced_of(prices: Prices) -> Priced:
     """Return when prices were available."""
-    days = [np.unique((at - 1) // NS_PER_DAY) for at, _ in prices.values()]
-    return Priced(
-        days=np.unique(np.concatenate(days)) if days else np.empty(0, np.int64),
-        first=min((int(at[0]) for at, _ in prices.values()), default=0),
-        last=max((int(at[-1]) for at, _ in prices.values()), default=0),
-    )
+    return Priced.at([at for at, _ in prices.values() if len(at)])
 
 
 def _read_marks(run: RunDir, book: Book, prices: Prices, priced: Priced, started_at: object) -> Marks:

@@ -10,12 +10,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
+from quorum.schemas.currencies import DOLLARS, currency_of
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
-
-DOLLARS = frozenset("USD USDT USDC FDUSD BUSD TUSD DAI".split())
-QUOTES = DOLLARS | frozenset("EUR GBP JPY CHF AUD CAD BTC ETH BNB".split())
-"""Currencies that prices are known to be quoted in. Dollar stablecoins count as dollars."""
 
 
 def contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -168,10 +165,10 @@ def _account_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _foreign_quotes(book: Book) -> Iterator[tuple[str, str]]:
     """Yield instruments that are not quoted in the book's currency: every size and limit would be wrong."""
     for i, instrument in enumerate(book.instruments):
-        quote = quote_of(instrument.id)
-        if quote in QUOTES and quote != book.currency and not {quote, book.currency} <= DOLLARS:
+        quote = currency_of(instrument.id)
+        if quote and quote != book.currency.upper() and not {quote, book.currency} <= DOLLARS:
             wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
-            yield f"instruments[{i}].id", f"{wrong}; put it into a book of its own"
+            yield f"instruments[{i}].id", f"{wrong}; nothing is converted, so use a book with `currency: {quote}`"
 
 
 def _margin_contradictions(instrument: Instrument) -> Iterator[tuple[str, str]]:

@@ -13,8 +13,8 @@ from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.venues.opening import instruments_at
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.contradictions import DOLLARS
 from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.venue import Access, Market
 from quorum.streams.journal.registry import Registry
 

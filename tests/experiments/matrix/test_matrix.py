@@ -220,7 +220,7 @@ def test_a_window_is_replayed_again_if_the_days_that_warm_it_change(lab: Lab) ->
 
 def test_training_after_test_days_warms_up_on_the_purged_days_alone(lab: Lab) -> None:
     how = {"method": "cross_validation", "groups": 6, "embargo_days": 0}
-    summary = lab.summary(validation=how, parameters={"features.ema_slow": [60, 61]})
+    summary = lab.summary(validation=how, parameters={"features.ema_slow": [59, 60]})
     assert [row["warmed"] for row in lab.rows() if 0 in row["trains_splits"]] == [True, False]
     assert "raise `purge_days`" in str(summary["caveats"])
 

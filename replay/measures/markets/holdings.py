@@ -1,0 +1,40 @@
+"""Tracks, by instrument, when a book held a position and what became of its entries."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.fields import LATEST_NS
+
+
+@dataclass
+class Held:
+    """A position between two fills. Times are in ns, and `cost` is signed and without the multiplier."""
+
+    since: int
+    cost: float
+    until: int = LATEST_NS
+
+
+@dataclass
+class Holdings:
+    """What happened in one instrument. Times are in ns."""
+
+    held: list[Held] = field(default_factory=list)
+    approved_at: list[int] = field(default_factory=list)
+    expired_at: list[int] = field(default_factory=list)
+    refused: Counter[str] = field(default_factory=Counter)
+    """Numbers of refused entries, by reason and limit."""
+
+    def book(self, change: PositionChanged) -> None:
+        """End the open position, and begin the one that a change leaves."""
+        if self.held and self.held[-1].until == LATEST_NS:
+            self.held[-1].until = change.observed_at
+        if change.quantity:
+            self.held.append(Held(change.observed_at, float(change.quantity) * float(change.average_price)))
+
+    def was_held(self, at: int) -> bool:
+        """Return whether a position was open just after a time."""
+        return any(each.since <= at < each.until for each in self.held)

@@ -1,0 +1,177 @@
+"""What a replay cannot model is refused, or named in a caveat with its instrument. Crypto gets no false alarm."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorum.schemas.currencies import currency_of
+from tests.cli.commands import quorum, refusal
+from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+
+STOCK, OTHER, COIN = "ACME/USD@us", "ELSE/USD@us", "BTC/USD@x"
+WEEKDAYS, EVERY_DAY = dates("2024-03-04", 10, weekdays=True), dates("2024-03-04", 10)
+FLAT = [100.0] * 10
+VOTING: dict[str, Any] = {
+    "features": {"ema_fast": 2, "ema_slow": 3, "atr": 2, "rsi": 2},
+    "models": {"vader": {"kind": "vader"}},
+    "analysts": {"models": ["vader"], "every_min": 1440},
+    "consensus": {"agree": 1},
+    "strategy": {"rule": "none", "mode": "override", "override_confidence": 0.3, "bias_ttl_min": 1440},
+}
+
+
+def caveat(book: Path, words: str, *options: str) -> str:
+    """Return the one caveat with these words."""
+    (found,) = [each for each in summary_of(book, *options)["caveats"] if words in each]
+    return str(found)
+
+
+@pytest.mark.parametrize("symbol", ["USDJPY", "USD/JPY", "USD/MXN", "EUR_GBP", "USDCHF.m", "JPY=X", "ETHBTC", "A/SOL"])
+def test_a_price_in_another_currency_is_refused(tmp_path: Path, symbol: str) -> None:
+    assert f"{symbol}@fx is quoted in" in refusal("replay", write_book(tmp_path, [f"{symbol}@fx"]))
+
+
+def test_a_name_shows_a_currency_only_if_it_is_a_pair() -> None:
+    assert {currency_of(f"{each}@x") for each in "GBTC SPY BRK/B BRK-B BTC/PERP BTC-PERP ESM4 INDUSTRY".split()} == {""}
+    assert {currency_of(f"{each}@x") for each in "BTCUSDT dogeusdt OP-USDT BTC/USDT:USDT".split()} == {"USDT"}
+
+
+def test_a_new_book_is_kept_in_the_currency_of_its_pair(tmp_path: Path) -> None:
+    import_bars(tmp_path, "USDJPY@fx", WEEKDAYS, FLAT)
+    assert quorum("new", tmp_path / "new.yaml", "--archive", tmp_path / "archive").code == 0
+    assert "currency: JPY" in (tmp_path / "new.yaml").read_text()
+
+
+def with_text(folder: Path, name: str, days: list[str], at: str, tone: str, **changes: Any) -> Path:
+    import_bars(folder, name, days, [100, 101, 100, 101, 110, 110, 110, 110, 110, 110])
+    (folder / "text.csv").write_text(f"time,author,text\n{at},wire,{name[:4]}: {tone} results\n")
+    key = name.partition("/")[0]
+    assert quorum("import", "tweets", folder / "text.csv", "--key", key, "--into", folder / "archive").code == 0
+    return write_book(folder, [name], **(VOTING | changes))
+
+
+@pytest.mark.parametrize("tone", ["great excellent wonderful", "terrible horrible awful"])
+def test_news_after_the_close_is_said_to_look_ahead(tmp_path: Path, tone: str) -> None:
+    book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T22:00Z", tone)
+    assert caveat(book, "can look ahead").startswith(f"{STOCK} (2024-03-07")
+
+
+def test_a_vote_that_takes_a_moment_is_said_to_miss_the_open(tmp_path: Path) -> None:
+    slow = {"models": {"vader": {"kind": "vader", "latency_ms": 2000}}, "text": {"window_min": 1440}}
+    scheduled = {"analysts": VOTING["analysts"] | {"on_news": False}}
+    book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T23:50Z", "great excellent", **slow, **scheduled)
+    assert caveat(book, "miss the open").startswith(f"{STOCK} (2024-03-08")
+    assert "look ahead" not in str(summary_of(book)["caveats"])
+
+
+@pytest.mark.parametrize(
+    ("column", "before", "on", "after", "wants"),
+    [("Adj Close", 90, 90, 90, "LONG"), ("Dividends", 0, 10, 0, "SHORT"), ("Stock Splits", 0, 1.11, 0, "LONG")],
+)
+def test_a_dividend_in_the_file_reaches_the_replay(
+    tmp_path: Path, column: str, before: float, on: float, after: float, wants: str
+) -> None:
+    rows = zip(WEEKDAYS, [100] * 3 + [90] * 3, [before] * 3 + [on, after, after], strict=False)
+    text = f"Date,Open,High,Low,Close,Volume,{column}\n" + "".join(f"{a},{b},{b},{b},{b},1e9,{c}\n" for a, b, c in rows)
+    assert "dividends" in import_text(tmp_path, STOCK, text)
+    book = write_book(tmp_path, [STOCK], wants)
+    assert caveat(book, "shows dividends").startswith(f"{STOCK} (2024-03-07)")
+    import_text(tmp_path, OTHER, text)
+    assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
+    assert "shows dividends" not in str(summary_of(book, "--to", "2024-03-07")["caveats"])
+    import_bars(tmp_path, STOCK, WEEKDAYS, FLAT)
+    assert "shows dividends" not in str(summary_of(book)["caveats"])
+
+
+@pytest.mark.parametrize(("after", "log"), [(14.5, "full"), (1010, "decisions"), (66, "none")])
+def test_a_split_is_named(tmp_path: Path, after: float, log: str) -> None:
+    import_bars(tmp_path, STOCK, WEEKDAYS, [100] * 6 + [after] * 4)
+    assert caveat(write_book(tmp_path, [STOCK]), "a split", "--log", log).startswith(f"{STOCK} (2024-03-12)")
+
+
+def test_a_sweep_has_the_caveats_of_its_runs(tmp_path: Path) -> None:
+    import_bars(tmp_path, STOCK, WEEKDAYS, [100] * 6 + [50] * 4)
+    varied = "--vary", "risk.order_pct=10,20", "--workers", "1", "--out", tmp_path / "swept"
+    printed = quorum("sweep", write_book(tmp_path, [STOCK]), *varied)
+    assert " ".join((printed.out + printed.err).split()).count(f"{STOCK} (2024-03-12): the price jumps") == 1
+
+
+def test_a_stock_held_for_long_is_said_to_pay_no_dividends(tmp_path: Path) -> None:
+    import_bars(tmp_path, STOCK, dates("2024-03-04", 30, weekdays=True), FLAT * 3)
+    assert caveat(write_book(tmp_path, [STOCK]), "no dividends").startswith(STOCK)
+
+
+@pytest.mark.parametrize(("wants", "is_open"), [("LONG", True), ("SHORT", True), ("bar.instrument", False)])
+def test_prices_that_end_early_are_named(tmp_path: Path, wants: str, is_open: bool) -> None:
+    import_bars(tmp_path, STOCK, WEEKDAYS[:3], FLAT)
+    import_bars(tmp_path, OTHER, WEEKDAYS, FLAT)
+    found = caveat(write_book(tmp_path, [STOCK, OTHER], wants, risk={"order_pct": 10}), "prices end")
+    assert found.startswith(f"{STOCK} (2024-03-06{', with a position open' * is_open}):")
+
+
+def test_a_year_of_free_borrowing_and_without_prices_is_named(tmp_path: Path) -> None:
+    import_bars(tmp_path, STOCK, [*WEEKDAYS[:3], "2025-03-05"], FLAT)
+    book = write_book(tmp_path, [STOCK], "SHORT", periods_per_year=252)
+    assert caveat(book, "borrowing").startswith(f"{STOCK} (3,00")
+    assert caveat(book, "without prices").startswith(f"{STOCK} (after 2024-03-06)")
+
+
+def test_a_coin_that_is_borrowed_for_months_is_named(tmp_path: Path) -> None:
+    import_bars(tmp_path, COIN, dates("2024-03-04", 60), FLAT * 6)
+    assert caveat(write_book(tmp_path, [COIN], "SHORT"), "borrowing").startswith(COIN)
+
+
+@pytest.mark.parametrize(
+    ("bars", "why"),
+    [("", "no prices"), ("6e5,6e5,6e5,6e5,1e9", "refused"), ("9,9,9,9,0", "no order was filled")],
+)
+def test_an_instrument_that_cannot_be_traded_is_named(tmp_path: Path, bars: str, why: str) -> None:
+    import_bars(tmp_path, STOCK, WEEKDAYS, FLAT)
+    if bars:
+        import_text(tmp_path, OTHER, "date,open,high,low,close,volume\n" + "".join(f"{x},{bars}\n" for x in WEEKDAYS))
+    whole = [{"id": each, "lot_size": 1} for each in (STOCK, OTHER)]
+    found = caveat(write_book(tmp_path, [], instruments=whole, risk={"order_pct": 10}), "never traded")
+    assert found.startswith(OTHER)
+    assert why in found
+
+
+def test_negative_prices_are_refused_or_named(tmp_path: Path) -> None:
+    closes = [20, 20, 18, -37, 10, 14, 16]
+    with pytest.raises(AssertionError, match="2 of 7 rows would be lost"):
+        import_bars(tmp_path, STOCK, WEEKDAYS[:7], closes)
+    import_bars(tmp_path, STOCK, WEEKDAYS[:7], closes, "--max-lost-pct", "30")
+    assert caveat(write_book(tmp_path, [STOCK]), "below zero").startswith(f"{STOCK} (2024-03-07 and 1 more)")
+
+
+def test_an_entry_that_expires_over_a_holiday_is_named(tmp_path: Path) -> None:
+    import_bars(tmp_path, STOCK, [*WEEKDAYS[:5], *WEEKDAYS[6:]], FLAT)
+    book = write_book(tmp_path, [STOCK], "bar.weekday == 4 or last", risk={"max_price_age_s": 172_800})
+    assert caveat(book, "while the market was closed").startswith(STOCK)
+
+
+def hourly(folder: Path, times: list[str], hours: dict[str, Any], parameters: str = "") -> Path:
+    import_bars(folder, STOCK, times, [100.0] * len(times))
+    changes: dict[str, Any] = {"features": {"bar_s": 3600}, "mark_every_min": 60, "risk": {"hours": {"us": hours}}}
+    return write_book(folder, [STOCK], "LONG", parameters, **changes)
+
+
+def test_a_position_over_an_early_close_is_named(tmp_path: Path) -> None:
+    times = [f"2024-07-0{day} {hour}:00-04:00" for day in (3, 5) for hour in (10, 11, 12)]
+    hours = {"zone": "America/New_York", "sessions": ["09:30-16:00"], "early_closes": {"2024-07-03": "13:00"}}
+    assert caveat(hourly(tmp_path, times, hours), "early close").startswith(f"{STOCK} (2024-07-03)")
+
+
+@pytest.mark.parametrize(("session", "is_cut"), [("17:00-16:00", True), ("08:30-15:00", False)])
+def test_days_that_cut_a_session_are_named(tmp_path: Path, session: str, is_cut: bool) -> None:
+    times = [f"2024-01-0{day}T{hour:02}:00Z" for day in (8, 9) for hour in range(22)]
+    book = hourly(tmp_path, times, {"zone": "America/Chicago", "sessions": [session]}, 'day=close.every("1d")')
+    assert any(each.startswith(f"{STOCK}: days and weeks") for each in summary_of(book)["caveats"]) == is_cut
+
+
+def test_a_coin_that_halves_and_is_shorted_on_news_gets_no_caveat(tmp_path: Path) -> None:
+    assert summary_of(with_text(tmp_path, COIN, EVERY_DAY, "2024-03-07T22:00Z", "terrible awful"))["caveats"] == []
+    import_bars(tmp_path, COIN, EVERY_DAY, [100] * 5 + [50] * 5)
+    assert summary_of(write_book(tmp_path, [COIN], "SHORT", 'day=close.every("1d")'))["caveats"] == []

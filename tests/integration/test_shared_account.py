@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.executor.messages import Kill
 from quorum.cli.live.control import NOT_YET
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.operations import JournalProcessed
@@ -29,13 +30,8 @@ BTC, SOL = SPOT.instrument, "SOL/USDT@test"
 WAIT = "--wait", str(PATIENCE_S)
 
 
-def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None:
-    book, now = parse_book(REAL_BOOK), time.time_ns()
-    publisher = Publisher(kafka)
-    for key, minutes in (("other", 0), ("real", 60), ("real", -61), ("real", -1)):
-        at = now + minutes * NS_PER_MIN
-        publisher.send(KillSwitchPulled(id=f"{key}{minutes}", key=key, occurred_at=at, observed_at=at, operator="ann"))
-    publisher.confirm()
+def first_kills(kafka: Kafka, book: Book, now: int) -> list[Kill]:
+    """Return the first kills that a new executor obeys."""
     obeyed: list[Kill] = []
 
     def has_obeyed() -> bool:
@@ -44,7 +40,17 @@ def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None
 
     with closing(Kills(kafka, book.name)) as kills:
         wait_for(has_obeyed)
-    assert obeyed == [Kill(now - NS_PER_MIN)]
+    return obeyed
+
+
+def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None:
+    book, now = parse_book(REAL_BOOK), time.time_ns()
+    publisher = Publisher(kafka)
+    for key, minutes in (("other", 0), ("real", 60), ("real", -61), ("real", -1)):
+        at = now + minutes * NS_PER_MIN
+        publisher.send(KillSwitchPulled(id=f"{key}{minutes}", key=key, occurred_at=at, observed_at=at, operator="ann"))
+    publisher.confirm()
+    assert first_kills(kafka, book, now) == [Kill(now - NS_PER_MIN)]
 
 
 def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_path: Path) -> None:
@@ -93,7 +99,4 @@ def test_a_restarted_executor_leaves_a_kill_to_a_desk_that_has_passed_it(kafka: 
     passed = now - 2 * NS_PER_MIN
     publisher.send(JournalProcessed(id="p", key="real", book="real", seq=9, occurred_at=passed, observed_at=passed))
     publisher.confirm()
-    obeyed: list[Kill] = []
-    with closing(Kills(kafka, book.name)) as kills:
-        wait_for(lambda: bool(obeyed.extend(kills.poll(book, now)) or obeyed))  # type: ignore[func-returns-value]
-    assert obeyed == [Kill(now - NS_PER_MIN)]
+    assert first_kills(kafka, book, now) == [Kill(now - NS_PER_MIN)]

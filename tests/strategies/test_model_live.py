@@ -169,7 +169,7 @@ def test_a_model_runs_only_once_its_book_is_applied_and_its_errors_show_no_secre
         trust_books([book])
     assert for_topic(raised.value).startswith("line 2: ValueError;")
     with pytest.raises(RefusedError, match="not trusted"):
-        _check_settings(change_request(book, "eve"), book.name)
+        _check_settings(change_request(book, "eve"), book.name, ())
 
 
 def test_a_link_cannot_copy_another_kind_of_file_into_the_log(tmp_path: Path) -> None:

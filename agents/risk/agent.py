@@ -274,7 +274,8 @@ class Risk(Agent[RiskState]):
         bound = self._sizer.exact.get("confirm_above_notional")
         if bound is None:
             return False
-        if self._notional(sizing, price, sizing.adds_to) > bound:  # adds must not creep past it
+        stated = max(price, sizing.price)  # the approval rounds the price to a tick
+        if self._notional(sizing, stated, sizing.adds_to) > bound:  # adds must not creep past it
             return True
         sizing.max_notional = min(sizing.max_notional, plain(bound))
         return False

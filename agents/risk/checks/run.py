@@ -12,7 +12,7 @@ from quorum.agents.own_risk.agent import OwnRisk
 from quorum.agents.risk.checks.entry import Entry, Facts, Standing
 from quorum.agents.risk.checks.prices import collar_price
 from quorum.agents.risk.checks.table import CHECKS, Reduces, Rejects
-from quorum.agents.rules.money import ZERO, add, divide, figure, multiply, plain
+from quorum.agents.rules.money import ZERO, add, divide, figure, multiply, plain, to_cent
 from quorum.agents.rules.order import SIGN
 from quorum.agents.rules.sizing import SIDE_OF, Bound, Denial, Sizing, cut_to_limits, level_on_tick
 from quorum.schemas.events.decisions import Checked, TradeProposed
@@ -76,6 +76,10 @@ class Checks:
         sizing.quantity, room = cut
         sizing.max_notional = plain(add(room, entry.held)) if entry.held else room
         sizing.collar_price = collar_price(entry)
+        if limit := sizing.limit_price or sizing.collar_price:  # a venue values an order at its limit
+            worth = multiply(sizing.quantity, multiply(limit, instrument.multiplier))
+            if worth < instrument.min_notional:
+                return Denial("too small", "min_notional", str(instrument.min_notional), str(to_cent(worth)))
         sizing.closes_at = entry.calendar.closes_at(entry.now) if entry.calendar else 0
         if self._logs:
             size = multiply(sizing.quantity, unit)

@@ -13,7 +13,8 @@ from quorum.experiments.gap.steps import Step
 from quorum.replay.engine import FILLS_RANK
 from quorum.replay.exchange.costs import FEE_STEP
 from quorum.replay.exchange.matching import Hit, Liquidity, Working
-from quorum.replay.exchange.simulated import WOULD_TAKE, SimulatedExchange
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.exchange.trading import WOULD_TAKE
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

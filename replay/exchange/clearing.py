@@ -9,13 +9,13 @@ from decimal import Decimal
 
 from quorum.agents.agent import NEVER
 from quorum.agents.bulk.layout import UNBOUNDED, Bounds
-from quorum.agents.frame import BAR, QUOTE
+from quorum.agents.frame import BAR
 from quorum.agents.portfolio import Position, change_position
 from quorum.agents.rules.margin import Holding, cushion, liquidation_price, price_after
 from quorum.agents.rules.money import ZERO, add, divide, exact, magnitude, multiply, negative, plain, quantize, subtract
 from quorum.replay.exchange.costs import FEE_STEP, Costs
 from quorum.replay.exchange.holdings import Carried, ExchangeState
-from quorum.replay.exchange.matching import Moment, Working
+from quorum.replay.exchange.path import Leg, Moment, prices_for
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
@@ -104,22 +104,24 @@ class Clearing:
         self._state.spent = add(self._state.spent, paid.amount)
         return [paid]
 
-    def liquidate(self, k: int, moment: Moment, before: Working | None = None) -> list[Event]:
-        """Liquidate a position if the row reaches its liquidation price, before an order has its turn or at all."""
+    def liquidate(self, k: int, moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
+        """Liquidate a position if a leg reaches its liquidation price. `is_last` says that nothing follows in a bar."""
         if k not in self.contracts or not self._state.positions[k]:
             return []
         held = self._holding(k)
-        level, side = liquidation_price(held, self._cash(), self._holdings()), 1 if held.quantity > ZERO else -1
         hedges_at = self._hedges_priced_at(held) if moment.kind == BAR else []
-        if hedges_at and (before or moment.starts_at in hedges_at):
-            return []  # one leg's low says nothing of the account: it is judged once every leg has closed this bar
-        at_close = bool(hedges_at) or self._carried[k].entered_at > moment.starts_at
-        first, worst = _adverse_path(moment, side, before, self._book.venue.stop_overrun_pct, at_close=at_close)
-        if level is None or side * (worst - float(level)) > 0.0:
+        is_newer = moment.kind == BAR and self._carried[k].entered_at > moment.starts_at
+        at_close = bool(hedges_at) or is_newer  # a low says nothing of a hedged account, or of a later position
+        if (at_close and not is_last) or moment.starts_at in hedges_at:
+            return []  # a hedged account is judged once all its instruments have closed this bar
+        level, side = liquidation_price(held, self._cash(), self._holdings()), 1 if held.quantity > ZERO else -1
+        first, last = prices_for(leg, moment, buys=side < 0)
+        first = last if at_close else first
+        if level is None or min(side * first, side * last) > side * float(level):
             return []
-        has_gapped = side * (first - float(level)) <= 0.0
+        has_gapped = side * first <= side * float(level)
         held = held._replace(price=exact(first) if has_gapped and held.is_cross else level)
-        at = moment.starts_at if has_gapped and not at_close else moment.occurred_at
+        at = moment.time_of(leg.phase)
         return [self._close(k, held, LIQUIDATION, self._penalty(held), at, moment.observed_at)]
 
     def _hedges_priced_at(self, held: Holding) -> list[int]:
@@ -165,27 +167,3 @@ class Clearing:
         self._state.positions[k] = ZERO
         self.record(k, fill)
         return fill
-
-
-def _adverse_path(
-    moment: Moment, side: int, before: Working | None, overrun_pct: float, *, at_close: bool
-) -> tuple[float, float]:
-    """Return the first and the worst price of a row for a position, until the order `before` can trade.
-
-    With `at_close`, only a bar's close counts, as for a position that was opened there.
-    """
-    values = moment.values
-    if moment.kind != BAR:
-        price = values[1 if moment.kind == QUOTE and side < 0 else 0]
-        return price, price
-    first, high, low, last = values[:4]
-    worst = low if side > 0 else high
-    if at_close:
-        return last, last
-    if before is not None and before.active_at <= moment.starts_at:
-        if before.triggered:
-            return first, first
-        if before.request.order_type == "stop":
-            trigger = min(first, max(low, before.level)) if side > 0 else max(first, min(high, before.level))
-            return first, first if trigger == first else trigger + (worst - trigger) * overrun_pct / 100.0
-    return first, worst

@@ -6,7 +6,6 @@ All results are exact decimals on the instrument's steps. Prices are rounded aga
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import cast
 
 from quorum.agents.rules.money import (
     ONE,
@@ -60,14 +59,16 @@ class Costs:
 
         The result may lie outside the row's prices. It is never better than them, and never below one tick.
         """
-        if hit.liquidity == "maker":
-            return cast("Decimal", order.limit_price)
+        if hit.liquidity == "maker" and order.limit_price and hit.price == float(order.limit_price):
+            return order.limit_price
+        price = self.reached(hit)
+        slipped = price if order.order_type == "limit" else multiply(price, self._factor[order.side])
+        return _round_against(slipped, order.side, tick)
+
+    def reached(self, hit: Hit) -> Decimal:
+        """Return the price that the market has reached when a hit fills: for a stop, that includes its overrun."""
         price = exact(hit.price)
-        if order.order_type == "limit":
-            return _round_against(price, order.side, tick)
-        if hit.worst is not None:
-            price = add(price, multiply(subtract(exact(hit.worst), price), self._overrun))
-        return _round_against(multiply(price, self._factor[order.side]), order.side, tick)
+        return price if hit.worst is None else add(price, multiply(subtract(exact(hit.worst), price), self._overrun))
 
     def fee(self, price: Decimal, quantity: Decimal, multiplier: Decimal, liquidity: Liquidity) -> Decimal:
         """Return the fee on the notional value, in the book's currency."""

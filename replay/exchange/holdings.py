@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from decimal import Decimal
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.agents.agent import Moves
 from quorum.agents.rules.money import ZERO, add, divide, floor_to_step, multiply, plain, subtract
@@ -60,6 +61,17 @@ class ExchangeState(msgspec.Struct, kw_only=True):
     carried: dict[str, Carried] = {}
     spent: Decimal = ZERO
     """Cash paid for positions, fees and funding so far."""
+
+    def draft(self, index: int) -> ExchangeState:
+        """Return a copy in which the orders of one instrument can trade without changing this state."""
+        name = self.instruments[index]
+        return replace(
+            self,
+            positions=self.positions[:],
+            orders={key: replace(order) for key, order in self.orders.items() if order.index == index},
+            opened=self.opened[:],
+            carried=self.carried | {name: replace(self.carried[name])},
+        )
 
     def moved_to(self, instruments: Iterable[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""

@@ -1,12 +1,12 @@
 """The matching rules of the simulated exchange: when a working order trades, and at which price.
 
-The rules never assume what the data does not show: if a bar hides the sequence of its prices, the worse case counts.
+An order trades where the path of a row (`replay.exchange.path`) first reaches it, at a price of that path.
 Prices are compared as floats, as in the data; `replay.exchange.costs` computes what an order then pays.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from decimal import Decimal
 from math import inf, nextafter
 from typing import Literal, NamedTuple
@@ -15,9 +15,10 @@ import msgspec
 import numpy as np
 
 from quorum.agents.bulk.layout import Bounds
-from quorum.agents.frame import BAR, QUOTE, TRADE, Columns, Frame
+from quorum.agents.frame import BAR, QUOTE, TRADE, Columns
 from quorum.agents.rules.kernels import in_place
-from quorum.schemas.events.execution import OrderRequested, OrderType, Side
+from quorum.replay.exchange.path import Leg, Moment, Phase, opening, prices_for
+from quorum.schemas.events.execution import OrderRequested, OrderType
 
 Liquidity = Literal["maker", "taker"]
 
@@ -53,35 +54,20 @@ class Working(msgspec.Struct, kw_only=True, gc=False):
     awaits_row: bool = False
     """Whether only a row can show if the order filled before `ends_at`."""
 
-
-class Moment(msgspec.Struct, frozen=True, gc=False):
-    """A market row in time: its prices occurred from `starts_at` to `last_at`, and were known at `observed_at`."""
-
-    kind: int
-    values: list[float]
-    starts_at: int
-    last_at: int
-    occurred_at: int
-    observed_at: int
+    @property
+    def may_take(self) -> bool:
+        """Whether a limit order has not come to rest yet."""
+        return self.is_taking or not self.met
 
 
 class Hit(msgspec.Struct, frozen=True, gc=False):
-    """A trade of an order on a row, either at the row's first instant or at its end."""
+    """The point of a row's path at which an order trades."""
 
     price: float
-    at_start: bool
+    phase: Phase
     liquidity: Liquidity = "taker"
     worst: float | None = None
     """For a stop that was triggered inside a bar: the bar's worst price beyond the trigger."""
-
-
-def moment_of(frame: Frame, row: int) -> Moment:
-    """Read a row. A bar starts one interval before it closes, and its last trade came before the close."""
-    kind, occurred_at, observed_at = frame.kind.item(row), frame.occurred_at.item(row), frame.observed_at.item(row)
-    values: list[float] = frame.values[row].tolist()
-    if kind == BAR:
-        return Moment(kind, values, occurred_at - int(values[5]), occurred_at - 1, occurred_at, observed_at)
-    return Moment(kind, values, occurred_at, occurred_at, occurred_at, observed_at)
 
 
 def is_late(order: OrderRequested, active_at: int) -> bool:
@@ -90,10 +76,13 @@ def is_late(order: OrderRequested, active_at: int) -> bool:
 
 
 def awaits_row(order: Working, seen: Seen, working: list[Working]) -> bool:
-    """Return whether a bar that is not known yet may have filled a market order before the order's end.
+    """Return whether a bar that is not known yet may have filled an order before the order's end.
 
-    A bar fills the order at its open, or at its close if the order arrived inside the bar. An order that arrives and
-    ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
+    A bar fills a market order at its open, or at its close if the order arrived inside the bar. An order that arrives
+    and ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
+
+    The cancel of a limit order waits for an open at which the order may take, and for a bar that has ended. Otherwise a
+    loss on one instrument could undo a fill on another, whose bar of the same time is read later.
 
     A stop that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a low beyond
     both would otherwise trigger neither.
@@ -102,52 +91,55 @@ def awaits_row(order: Working, seen: Seen, working: list[Working]) -> bool:
     next_at: int = seen.next_at.item(order.index)
     if seen.source.item(order.index) != BAR or order.ends_at <= max(order.active_at, last_at):
         return False
+    takes_open = order.active_at <= last_at and order.may_take and not order.request.post_only
+    if order.request.order_type == "limit":
+        return order.cancel_reason is not None and (takes_open or order.ends_at >= next_at)
     if not order.triggered:
         return any(other.request.replaces == order.request.id for other in working)
     return order.active_at <= last_at or order.ends_at >= next_at
 
 
 def meets(order: Working, moment: Moment) -> bool:
-    """Return whether an order is active at a row's last instant, or at its open if the open fills the order."""
+    """Return whether an order is active at a row's last instant, or at its open if the open may fill the order."""
     at_open = order.awaits_row and order.active_at <= moment.starts_at
     return order.active_at <= (moment.starts_at if at_open else moment.last_at) < order.ends_at
 
 
-def turn(order: Working, moment: Moment) -> int:
-    """Return an order's priority on a row: trades at the open, then stops, then the rest, then trades at the close.
+def outlasts_open(order: Working, bar: Moment) -> bool:
+    """Return whether an order that has met a bar's open meets the rest of the bar, too."""
+    return bar.last_at < order.ends_at or order.request.order_type != "limit"
 
-    A bar does not show whether its high or its low came first, so the worse case is assumed: stops trade first.
+
+def first_hit(orders: Iterable[Working], moment: Moment, leg: Leg) -> tuple[Working, Hit] | None:
+    """Return the order that a leg reaches first, and where; None if it reaches none.
+
+    Where the price jumps, market and limit orders go first, by arrival, then stops, then take-profits: a price that
+    jumps to a stop has passed the limit of its entry. Where it moves, it touches a trigger before it goes through a
+    limit at the same price.
     """
-    if order.active_at > moment.starts_at:
-        return 3
-    if order.triggered:
-        return 0
-    return 1 if order.request.order_type == "stop" else 2
+    first, least = None, (inf, False, 0)
+    for order in orders:
+        if not order.is_dormant and (hit := match(order, moment, leg)):
+            rank = 0 if order.triggered else _RANKS[order.request.order_type]
+            turn = (abs(hit.price - leg.start), not rank, rank) if leg.phase == "inside" else (0.0, False, rank)
+            if turn < least:
+                first, least = (order, hit), turn
+    return first
 
 
-def match(order: Working, moment: Moment) -> Hit | None:
-    """Return the trade of an active order on a row, or None if it does not trade.
-
-    A buy order trades at the ask of a quote, a sell order at the bid. A trade or a quote has a single price, which
-    serves as first, high, low and last. A market order trades at the first price that is certainly later than the
-    order.
-    """
-    kind, values = moment.kind, moment.values
+def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
+    """Return the trade of an active order on a leg, or None if it does not trade there."""
     buys = order.request.side == "buy"
-    if kind == BAR:
-        first, high, low, last, _, _ = values
-    else:
-        first = high = low = last = values[1 if buys and kind == QUOTE else 0]
-    was_active = order.active_at <= moment.starts_at
+    start, end = prices_for(leg, moment, buys=buys)
     if order.triggered:
-        return Hit(first, at_start=True) if was_active else Hit(last, at_start=False)
-    rule, may_take, is_quote = _RULES[order.request.order_type], order.is_taking or not order.met, kind == QUOTE
+        return Hit(start, leg.phase)
+    rule, kind = _RULES[order.request.order_type], moment.kind
     if buys:
-        return rule(BuyerView(order.level, first, low, high, last, was_active, may_take, is_quote))
-    hit = rule(BuyerView(-order.level, -first, -high, -low, -last, was_active, may_take, is_quote))
+        return rule(BuyerView(order.level, leg.phase, start, end, moment.values[1], kind, order.may_take))
+    hit = rule(BuyerView(-order.level, leg.phase, -start, -end, -moment.values[2], kind, order.may_take))
     if hit is None:
         return None
-    return Hit(-hit.price, hit.at_start, hit.liquidity, None if hit.worst is None else -hit.worst)
+    return Hit(-hit.price, hit.phase, hit.liquidity, None if hit.worst is None else -hit.worst)
 
 
 def keeps_taking(order: Working, moment: Moment, hit: Hit | None) -> bool:
@@ -159,25 +151,17 @@ def keeps_taking(order: Working, moment: Moment, hit: Hit | None) -> bool:
     return moment.values[2 if moment.kind == BAR else 0] >= order.level  # the low, or the price or the bid
 
 
-def would_take(order: Working, moment: Moment, hit: Hit | None) -> bool:
-    """Return whether a limit order was marketable on arrival. Inside a bar, the open stands for the price then."""
-    if not order.met and moment.kind == BAR:
-        return moment.values[0] < order.level if order.request.side == "buy" else moment.values[0] > order.level
+def would_take(order: Working, moment: Moment) -> bool:
+    """Return whether a limit order is marketable at its first row. Inside a bar, the open stands for the price then."""
+    hit = match(order, moment, opening(moment))
     return hit is not None and hit.liquidity == "taker"
 
 
-def price_across(hit: Hit, moment: Moment, side: Side) -> float:
+def price_across(order: Working, hit: Hit, moment: Moment) -> float:
     """Return the price for the opposite side at the time of a hit: after a buy, the price at which one could sell."""
-    if moment.kind == QUOTE and hit.liquidity == "taker":  # a resting order has traded before the quote moves on
-        return moment.values[0 if side == "buy" else 1]
-    return hit.price
-
-
-def rest_of(bar: Moment, hit: Hit) -> Moment:
-    """Return what follows a limit order's fill within a bar. The price passes the limit on its way to the stop."""
-    if hit.at_start:
-        return bar
-    return Moment(BAR, [hit.price, *bar.values[1:]], bar.occurred_at, bar.last_at, bar.occurred_at, bar.observed_at)
+    if hit.liquidity == "maker":  # a resting order has traded before the price moves on
+        return order.level
+    return moment.values[0 if order.request.side == "buy" else 1] if moment.kind == QUOTE else hit.price
 
 
 def size_on_offer(order: Working, moment: Moment) -> float:
@@ -190,50 +174,53 @@ def size_on_offer(order: Working, moment: Moment) -> float:
 
 
 class BuyerView(NamedTuple):
-    """An order and the row that it meets, from a buyer's view.
+    """An order and the leg that it meets, from a buyer's view.
 
     For a sell order all prices are negated, and high and low are swapped, so that the same rules apply.
     """
 
     level: float
     """Limit or trigger price."""
-    first: float
-    low: float
+    phase: Phase
+    start: float
+    end: float
     high: float
-    last: float
-    was_active: bool
-    """Whether the order was active by the row's first instant. If not, only `last` is surely later than the order."""
+    """The high of the row, if that is a bar."""
+    kind: int
     may_take: bool
-    """Whether the order has not come to rest yet."""
-    is_quote: bool
-    """Whether the price is a quote, which the order can take, and not the print of somebody else's trade."""
+
+    @property
+    def gap_price(self) -> float:
+        """The price of a limit or a target that the leg starts beyond. Ticks, unlike bars, have no gap between them."""
+        return self.start if self.kind == BAR else self.level
 
 
 def _stop(m: BuyerView) -> Hit | None:
-    """Trade when the trigger is touched, or at the open if it is beyond the trigger."""
-    if not m.was_active:
-        return Hit(m.last, at_start=False) if m.last >= m.level else None
-    if m.first >= m.level:
-        return Hit(m.first, at_start=True)
-    return Hit(m.level, at_start=False, worst=m.high) if m.high >= m.level else None
+    """Trade when the trigger is touched, or at the first price if that is beyond it."""
+    if m.start >= m.level:
+        return Hit(m.start, m.phase)
+    return Hit(m.level, m.phase, worst=m.end) if m.end >= m.level else None
 
 
 def _take_profit(m: BuyerView) -> Hit | None:
-    """Trade at the trigger when it is touched. A gap beyond it does not improve the price."""
-    return Hit(m.level, at_start=m.first <= m.level) if m.was_active and m.low <= m.level else None
+    """Trade when the trigger is touched. An order that has arrived inside a bar waits for the next."""
+    if m.phase == "close" or min(m.start, m.end) > m.level:
+        return None
+    return Hit(m.gap_price if m.start <= m.level else m.level, m.phase)
 
 
 def _limit(m: BuyerView) -> Hit | None:
-    """Take what is on offer until the order rests. After that, trade at the limit once the price goes through it."""
-    if not m.was_active:
-        if m.may_take and m.high < m.level:
-            return Hit(m.last, at_start=False)
-        return Hit(m.level, at_start=False, liquidity="maker") if m.last < m.level else None
-    if m.may_take and (m.first < m.level or (m.is_quote and m.first == m.level)):
-        return Hit(m.first, at_start=True)
-    return Hit(m.level, m.first < m.level, "maker") if m.low < m.level else None
+    """Take what is on offer until the order rests. After that, trade once the price goes through the limit."""
+    if m.phase == "open":
+        if m.may_take and (m.start < m.level or (m.kind == QUOTE and m.start == m.level)):
+            return Hit(m.start, m.phase)
+        return Hit(m.gap_price, m.phase, "maker") if m.start < m.level else None
+    if m.phase == "close" and m.may_take and m.high < m.level:
+        return Hit(m.end, m.phase)
+    return Hit(m.level, m.phase, "maker") if m.end < m.level else None
 
 
+_RANKS: dict[OrderType, int] = {"limit": 0, "stop": 1, "take_profit": 2}
 _RULES: dict[OrderType, Callable[[BuyerView], Hit | None]] = {
     "stop": _stop,
     "take_profit": _take_profit,

@@ -6,7 +6,8 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.replay.exchange.matching import Hit, Moment, Working
+from quorum.replay.exchange.matching import Hit, Working
+from quorum.replay.exchange.path import Moment
 from quorum.schemas.base import E, Event, derived_id
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderRejected, OrderRequested
 
@@ -20,9 +21,13 @@ class Replies(NamedTuple):
     latency_ns: int
 
     def times(self, hit: Hit, moment: Moment) -> tuple[int, int]:
-        """Return when a hit occurs at the venue, and when it is observed."""
-        at = moment.starts_at if hit.at_start else moment.occurred_at
-        return at, max(at + self.latency_ns, moment.observed_at)
+        """Return when a hit occurs at the venue, and when it is observed.
+
+        A hit on the way to a bar's close is reported like one at its open, so the book learns of it before it sees that
+        close. Otherwise marks and breakers would value a position at a price that it never had.
+        """
+        at, sent_at = moment.time_of(hit.phase), moment.occurred_at if hit.phase == "close" else moment.starts_at
+        return at, max(at, sent_at + self.latency_ns, moment.observed_at)
 
     def first(self, kind: type[Arrival], order: OrderRequested, at: int, **fields: Any) -> Event:  # noqa: ANN401
         """Build the venue's answer to an arriving order."""

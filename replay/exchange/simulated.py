@@ -7,58 +7,35 @@ are in docs/simulated-exchange.md. The host makes all calls in order of observat
 from __future__ import annotations
 
 from collections import OrderedDict
-from decimal import Decimal
 
 import numpy as np
 
 from quorum.agents.agent import NEVER, pack, unpack
 from quorum.agents.bulk.layout import UNBOUNDED, Watch
 from quorum.agents.bulk.touch import first_touch
-from quorum.agents.frame import BAR, TRADE, Frame
+from quorum.agents.frame import TRADE, Frame
 from quorum.agents.rules.kernels import Specialized
-from quorum.agents.rules.money import ZERO, add, plain
-from quorum.replay.exchange.clearing import Clearing
-from quorum.replay.exchange.costs import Costs, below_min_notional, refusal
-from quorum.replay.exchange.holdings import ExchangeState, Holdings, empty_state
-from quorum.replay.exchange.matching import (
-    Hit,
-    Moment,
-    Working,
-    awaits_row,
-    is_late,
-    keeps_taking,
-    match,
-    meets,
-    moment_of,
-    price_across,
-    rest_of,
-    see,
-    size_on_offer,
-    tightened,
-    turn,
-    would_take,
-)
-from quorum.replay.exchange.replies import Replies
-from quorum.schemas.base import NS_PER_MS, Event
+from quorum.replay.exchange.costs import below_min_notional, refusal
+from quorum.replay.exchange.holdings import ExchangeState, empty_state
+from quorum.replay.exchange.matching import Working, is_late, meets, see, tightened
+from quorum.replay.exchange.path import moment_of
+from quorum.replay.exchange.trading import Trading
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import (
     CancelRequested,
     OrderAccepted,
     OrderExpired,
-    OrderFilled,
     OrderRejected,
     OrderRequested,
-    Side,
 )
 from quorum.schemas.events.market import FundingSettled
 
-STOPPED = "its stop or target was reached"
-WOULD_TAKE = "the post-only order would have taken liquidity"
 REMEMBERED_ORDERS = 10_000
 """Maximum number of order ids kept to recognize repeated orders. They are most of a snapshot: 34 bytes each."""
 
 
-class SimulatedExchange:
+class SimulatedExchange(Trading):
     """A simulated venue for one book.
 
     The host passes every market row once, in order: quiet rows to `absorb`, the others to `on_row`. It calls `submit`
@@ -68,28 +45,17 @@ class SimulatedExchange:
 
     def __init__(self, book: Book) -> None:
         """Start without positions. `book.venue` sets costs and delays."""
-        self._book = book
-        self._instruments = book.instruments
+        super().__init__(book)
         self._index = {instrument.id: i for i, instrument in enumerate(book.instruments)}
-        self._latency_ns = book.venue.latency_ms * NS_PER_MS
-        self._costs = [Costs(book.venue.at(instrument.id)) for instrument in book.instruments]
-        self._replies = Replies(book.name, self._latency_ns)
         self._start(empty_state(self._index))
 
     def _start(self, state: ExchangeState) -> None:
         """Load a state and rebuild everything that is derived from it."""
         count = len(self._instruments)
-        self._state = state
+        self._load(state)
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
         self._frame: Frame | None = None
         self._see, self._read_to, self._seen_to = Specialized(see), 0, 0
-        self._traded: dict[Side, Decimal] = {"buy": ZERO, "sell": ZERO}
-        """Quantities that the book has bought and sold on the current row."""
-        self._working: list[list[Working]] = [[] for _ in range(count)]
-        for order in state.orders.values():
-            self._working[order.index].append(order)
-        self._holdings = Holdings(self._instruments, state.positions, state.opened, self._working)
-        self._clearing = Clearing(self._book, state)
         self.watch = Watch(np.full(count, NEVER, np.int64), np.full((count, 4), UNBOUNDED))
         """Times and prices from which a row may affect a working order. All other rows are quiet."""
         self._tight = [UNBOUNDED] * count
@@ -130,7 +96,7 @@ class SimulatedExchange:
                 due = order.ends_at
             if order.is_dormant:
                 continue
-            if order.triggered or order.is_taking or not order.met or order.awaits_row:
+            if order.triggered or order.may_take or order.awaits_row:
                 if order.active_at < wake_at:  # noqa: PLR1730
                     wake_at = order.active_at
             else:
@@ -182,6 +148,7 @@ class SimulatedExchange:
         self._state.orders[order.id] = working
         self._working[index].append(working)
         if order.expires_at:
+            self._read()
             self._await_row(working)
         self._refresh(index)
         return [self._replies.first(OrderAccepted, order, active_at)]
@@ -193,14 +160,10 @@ class SimulatedExchange:
         if order is not None and arrives_at < order.ends_at:
             order.ends_at = arrives_at
             order.cancel_reason = request.reason
+            self._read()
             self._await_row(order)
             self._refresh(order.index)
         return []
-
-    def _await_row(self, order: Working) -> None:
-        """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
-        self._read()
-        order.awaits_row = awaits_row(order, self._state.seen, self._working[order.index])
 
     def _remember(self, order_id: str) -> None:
         self._known[order_id] = None
@@ -266,100 +229,12 @@ class SimulatedExchange:
         ended = [order for order in working if order.awaits_row and order.ends_at <= moment.occurred_at]
         if not met and not ended and not on_margin:
             return []
-        if len(met) > 1:
-            met.sort(key=lambda o: turn(o, moment))
-        events: list[Event] = []
-        self._traded = {"buy": ZERO, "sell": ZERO}
-        for order in met:
-            if not order.is_dormant and order.active_at <= moment.last_at and order.request.id in self._state.orders:
-                self._match(order, moment, events)
+        events = self._pass_row(index, met, moment)
         if on_margin:
-            events += self._clearing.liquidate(index, moment)
             self._review()
         events += [self._expire(order, moment.observed_at) for order in ended if order.request.id in self._state.orders]
         self._refresh(index)
         return events
-
-    def _match(self, order: Working, moment: Moment, events: list[Event]) -> None:
-        """Match an order against a row, and append the resulting events to `events`."""
-        if self._clearing.contracts:
-            events += self._clearing.liquidate(order.index, moment, before=order)
-        hit = match(order, moment)
-        if order.request.post_only and would_take(order, moment, hit):
-            at = order.active_at
-            self._remove(order)
-            draft = self._replies.first(OrderRejected, order.request, at, reason=WOULD_TAKE)
-            events.append(self._replies.next(draft, order, moment.observed_at))
-            return
-        awaits_quote = order.is_taking and moment.kind < self._state.seen.source.item(order.index)
-        order.met, order.is_taking = True, keeps_taking(order, moment, hit)
-        if hit is None or awaits_quote:
-            return
-        entry = self._state.orders.get(order.request.protects)
-        if entry is not None and moment.last_at < entry.ends_at:
-            events.append(self._end(entry, *self._replies.times(hit, moment), STOPPED))
-        if order.request.order_type != "limit":
-            if not order.triggered:
-                order.triggered = True
-                self._await_row(order)
-            if moment.kind < self._state.seen.source.item(order.index):
-                return  # a trade can trigger an order, but if there are quotes, only a quote fills it
-        stops = self._waiting_stops(order, hit, moment) if order.request.order_type == "limit" else ()
-        self._trade(order, hit, moment, events)
-        for stop in stops:
-            if not stop.is_dormant:
-                self._match(stop, rest_of(moment, hit), events)
-
-    def _waiting_stops(self, entry: Working, hit: Hit, moment: Moment) -> list[Working]:
-        """Return the stops that a limit entry may activate within a bar, after they have had their turn."""
-        if moment.kind != BAR or (hit.liquidity == "taker" and not hit.at_start):  # nothing follows the close
-            return []
-        own = (order for order in self._working[entry.index] if order.request.protects == entry.request.id)
-        stops = (order for order in own if order.is_dormant and order.request.order_type == "stop")
-        return [stop for stop in stops if meets(stop, moment)]
-
-    def _trade(self, order: Working, hit: Hit, moment: Moment, events: list[Event]) -> None:
-        """Fill as much of an order as the row, the position and the order's own limits allow."""
-        request, instrument, costs = order.request, self._instruments[order.index], self._costs[order.index]
-        at, observed_at = self._replies.times(hit, moment)
-        price = self._price(order, hit, at)
-        allowed, reason = self._holdings.allowed(order, price, price_across(hit, moment, request.side))
-        if not allowed:
-            events.append(self._end(order, at, observed_at, reason))
-            return
-        quantity = costs.available(
-            allowed, size_on_offer(order, moment), self._traded[request.side], instrument.lot_size
-        )
-        if not quantity:
-            return
-        self._traded[request.side] = add(self._traded[request.side], quantity)
-        self._holdings.fill(order, quantity, price, at)
-        fill = OrderFilled(
-            id="",
-            key=request.instrument,
-            occurred_at=at,
-            observed_at=observed_at,
-            order=request.id,
-            side=request.side,
-            quantity=quantity,
-            price=plain(price),
-            fee=self._fee(order, hit, at, price, quantity),
-            leaves_quantity=order.open,
-            liquidity=hit.liquidity,
-        )
-        events.append(fill := self._replies.next(fill, order, observed_at))
-        self._clearing.record(order.index, fill)
-        if not order.open:
-            self._remove(order)
-        elif quantity == allowed:
-            events.append(self._end(order, at, observed_at, reason))
-
-    def _price(self, order: Working, hit: Hit, _at: int, /) -> Decimal:
-        """Return the price of a fill. `quorum gap` replaces this and `_fee` by those of a live session."""
-        return self._costs[order.index].price(order.request, hit, self._instruments[order.index].tick_size)
-
-    def _fee(self, order: Working, hit: Hit, _at: int, price: Decimal, quantity: Decimal, /) -> Decimal:
-        return self._costs[order.index].fee(price, quantity, self._instruments[order.index].multiplier, hit.liquidity)
 
     # Funding, cancels and expiries
 
@@ -389,12 +264,3 @@ class SimulatedExchange:
         """End an order at its `ends_at`. The event is observed no earlier than `known_at`."""
         at = order.ends_at
         return self._end(order, at, max(at + self._latency_ns, known_at), order.cancel_reason)
-
-    def _end(self, order: Working, at: int, observed_at: int, reason: str | None) -> Event:
-        """End an order: canceled if there is a reason, expired otherwise."""
-        self._remove(order)
-        return self._replies.last(order, at, observed_at, reason)
-
-    def _remove(self, order: Working) -> None:
-        del self._state.orders[order.request.id]
-        self._working[order.index].remove(order)

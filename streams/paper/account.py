@@ -5,7 +5,7 @@ each order right after the entry that caused it, as in `replay.engine`. Duplicat
 only on journal and orders, never on arrival order, and reprocessing repeats them.
 
 An order reaches the venue no earlier than its record's Kafka timestamp: a desk that was down or behind trades at the
-prices since then. Unlike in a replay, a fill observed at the time of the row that shows it (a gap over a stop) is
+prices since then. Unlike in a replay, a fill observed at the time of the row that shows it (a stop in a bar) is
 journaled after that row, not before it. The fills that follow from either journal are exact.
 """
 

@@ -52,6 +52,7 @@ def test_a_fill_is_not_observed_before_its_market_row() -> None:
 
 def test_a_cancellation_is_due_after_the_round_trip() -> None:
     exchange = SimulatedExchange(book_of(latency_ms=250))
+    exchange.on_row(frame_of([bar(-1, FLAT)]), 0)
     send(exchange, order("a", "buy", limit="95"), ns(0))
     assert send(exchange, cancel("a"), ns(10)) == []
     assert exchange.due == ns(10) + 500 * NS_PER_MS

@@ -240,8 +240,10 @@ def test_responses_are_unique_ordered_in_time_and_survive_encoding(case: Case) -
         observed = [event.observed_at for event in answers]
         assert observed == sorted(observed)
         assert all(event.occurred_at >= answers[0].occurred_at for event in answers)
+    bar_ends = {(IDS[row.instrument], ns(row.occurred_s)) for row in case.rows if row.kind == BAR}
     for event in events:
-        assert event.observed_at >= event.occurred_at + latency_ns
+        earliest = event.occurred_at - 60 * NS_PER_S * ((event.key, event.occurred_at) in bar_ends)  # the bar's start
+        assert event.observed_at >= max(event.occurred_at, earliest + latency_ns)
         assert decode(encode(event)) == event
 
 
@@ -298,7 +300,8 @@ def test_fills_pay_their_fee_and_respect_tick_limit_and_trigger_prices(case: Cas
         assert fill.price % STEP == 0
         if request.limit_price is not None:
             assert sign * fill.price <= sign * request.limit_price
-        if request.trigger_price is not None and case.venue["max_volume_pct"] is None and not _mixed(case):
+        has_gaps = request.order_type == "take_profit" and case.rows[0].kind == BAR
+        if request.trigger_price and not has_gaps and case.venue["max_volume_pct"] is None and not _mixed(case):
             assert sign * fill.price >= sign * request.trigger_price
 
 
@@ -319,6 +322,15 @@ def test_no_fill_beats_the_best_price_of_its_row(case: Case) -> None:
             and fill.occurred_at in (ns(row.occurred_s), ns(row.occurred_s) - int(row.values[5]))
         ]
         assert any(sign * float(fill.price) >= sign * price for price in best)
+
+
+@given(cases)
+def test_without_slippage_a_bar_fills_only_at_prices_within_its_range(case: Case) -> None:
+    rows = [row for row in case.rows if row.kind == BAR]
+    events, _ = run(case._replace(rows=rows, venue=case.venue | {"slippage_bps": 0.0}, cuts=[]))
+    for fill in fills_of(events):
+        bars = (row for row in rows if fill.occurred_at in (ns(row.occurred_s), ns(row.occurred_s - 60)))
+        assert any(row.values[2] <= fill.price <= row.values[1] for row in bars if IDS[row.instrument] == fill.key)
 
 
 def _best(row: Row, side: str) -> float:

@@ -277,7 +277,8 @@ def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> No
     marking, archive = msgspec.structs.replace(BOOK, mark_every_min=1), SESSION / "archive"
     modes: tuple[LogMode, ...] = ("full", "none")
     _run(tmp_path / "whole")
-    for number, fill in enumerate(list(RunDir(tmp_path / "whole").events("journal", OrderFilled))[:5:2]):
+    fills = RunDir(tmp_path / "whole").events("journal", OrderFilled)
+    for number, fill in enumerate([each for each in fills if each.observed_at % NS_PER_MIN][:5:2]):  # after a close
         out, end_ns = tmp_path / str(number), fill.observed_at + 1
         logged, unlogged = (
             Run(marking, Settings(archive=archive, out=out / log, end_ns=end_ns, report=False, log=log)).run(

@@ -1,0 +1,136 @@
+"""Whole backtests of a few bars, in which orders, marks and breakers must follow one path through each bar.
+
+Every market is also mirrored at 100 and traded short, which must give the same profit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import pytest
+
+from quorum.agents.frame import BAR
+from quorum.agents.pipeline import Desk
+from quorum.agents.series.evaluate import Runtime
+from quorum.replay.engine import Engine
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.execution import OrderFilled
+from quorum.strategies.load import load
+from tests.simulation.checker import violations
+from tests.simulation.hostile import START, Observer, RandomModels, Row, frame_of, merged
+from tests.strategies.rules import rule_book, rule_file
+
+CASH = 100_000
+FLAT = "100 100 100 100"
+THIN = f"{FLAT} 10"
+"""A bar in which the book may buy one unit."""
+both_sides = pytest.mark.parametrize("side", [1, -1], ids=["long", "short"])
+
+
+class Result(NamedTuple):
+    """The fills as quantity and price on the long side, the profit at each mark, and the breakers that tripped."""
+
+    fills: list[tuple[float, float]]
+    profits: list[float]
+    tripped: list[str]
+
+
+def backtest(side: int, terms: dict[str, float], *markets: Sequence[str], **sections: dict[str, Any]) -> Result:
+    """Enter each market with 100 units after its first bar, at no cost. A bar is "open high low close [volume]"."""
+
+    def mirrored(price: float) -> float:
+        return 100 + side * (price - 100)
+
+    names, rows = tuple(f"X{k}/USD@x" for k in range(len(markets))), []
+    for k, bars in enumerate(markets):
+        for count, bar in enumerate(bars):
+            first, high, low, last, volume = [*map(float, bar.split()), 1e6][:5]
+            prices = map(mirrored, (first, *(high, low)[::side], last))
+            start = START + count * NS_PER_MIN
+            rows.append(Row(start + NS_PER_MIN, BAR, k, start, start + NS_PER_MIN, (*prices, volume, NS_PER_MIN)))
+    want = f"Want({side}, {', '.join(f'{name}={mirrored(price)}' for name, price in terms.items())})"
+    free = dict.fromkeys(("latency_ms", "maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0)
+    book = rule_book(
+        rule_file(f"return {want} if bar.time == {START // NS_PER_S} else last"),
+        [{"id": name, "lot_size": 1} for name in names],
+        cash=CASH,
+        mark_every_min=1,
+        venue=free | sections.get("venue", {}),
+        risk={"order_quantity": 100} | sections.get("risk", {}),
+        breakers=sections.get("breakers", {}),
+    )
+    log, frame = Observer(0), frame_of(rows, names)
+    list(Engine(Desk(book, Runtime(load)), SimulatedExchange(book), RandomModels(0), log).run([frame]))
+    assert violations(book, merged(log.events, frame)) == []
+    return Result(
+        [(float(e.quantity), mirrored(float(e.price))) for e in log.events if isinstance(e, OrderFilled)],
+        [float(e.equity - CASH) for e in log.events if isinstance(e, EquityMarked)],
+        [e.rule for e in log.events if isinstance(e, BreakerTripped)],
+    )
+
+
+@both_sides
+@pytest.mark.parametrize("risk", [{}, {"collar_last_bps": 100}], ids=["market", "collar"])
+def test_the_rest_of_an_entry_fills_at_the_open_before_its_stop(side: int, risk: dict[str, Any]) -> None:
+    found = backtest(side, {"stop": 95}, [FLAT, THIN, "100 100 95 95", "95 95 95 95"], risk=risk)
+    assert (found.fills, found.profits[-1]) == ([(1, 100), (99, 100), (100, 95)], -500)
+
+
+@both_sides
+@pytest.mark.parametrize("latency_ms", [0, 100])
+def test_the_price_passes_a_resting_limit_on_its_way_to_the_stop(side: int, latency_ms: int) -> None:
+    bars = [FLAT, FLAT, "100 100 97 99 10", "99 99 94 96", FLAT]
+    found = backtest(side, {"limit": 98, "stop": 95}, bars, venue={"latency_ms": latency_ms})
+    assert (found.fills, found.profits[-1]) == ([(1, 98), (99, 98), (100, 95)], -300)
+
+
+@both_sides
+@pytest.mark.parametrize("latency_ms", [0, 100])
+def test_a_bar_that_opens_beyond_the_target_takes_the_profit(side: int, latency_ms: int) -> None:
+    bars = [FLAT, FLAT, "110 111 90 91", "91 91 91 91"]
+    found = backtest(side, {"stop": 95, "target": 105}, bars, venue={"latency_ms": latency_ms})
+    assert (found.fills, found.profits[-1]) == ([(100, 100), (100, 110)], 1000)
+
+
+@both_sides
+@pytest.mark.parametrize(
+    ("terms", "fills"), [({}, [(100, 90)]), ({"stop": 95}, [(100, 90), (100, 90)])], ids=["no stop", "stop"]
+)
+def test_a_limit_that_a_bar_opens_beyond_fills_at_the_open(side: int, terms: dict[str, float], fills: object) -> None:
+    found = backtest(side, {"limit": 98, **terms}, [FLAT, FLAT, "90 91 89 90", "90 90 90 90"])
+    assert (found.fills, set(found.profits)) == (fills, {0})
+
+
+@both_sides
+@pytest.mark.parametrize("latency_ms", [0, 100, 30_000])
+@pytest.mark.parametrize("limit", ["max_drawdown_pct", "max_daily_loss_pct", "max_rolling_loss_pct"])
+def test_marks_and_breakers_see_the_stop_before_the_close(side: int, latency_ms: int, limit: str) -> None:
+    bars, venue = [FLAT, FLAT, FLAT, "100 100 50 50", "50 50 50 50"], {"stop_overrun_pct": 50, "latency_ms": latency_ms}
+    found = backtest(side, {"stop": 98}, bars, venue=venue, breakers={limit: 4})
+    assert (found.fills[-1], min(found.profits), found.tripped) == ((100, 74), -2600, [])
+
+
+@both_sides
+def test_a_close_beyond_the_target_sets_no_peak(side: int) -> None:
+    bars = [FLAT, FLAT, "100 150 100 150", "150 150 150 150"]
+    found = backtest(side, {"target": 105}, bars, venue={"latency_ms": 100}, breakers={"max_drawdown_pct": 4})
+    assert (max(found.profits), found.tripped) == (500, [])
+
+
+@both_sides
+def test_two_stops_in_one_crash_both_come_before_the_closes(side: int) -> None:
+    bars = [FLAT, FLAT, "100 100 50 50", "50 50 50 50"]
+    found = backtest(side, {"stop": 98}, bars, bars, venue={"latency_ms": 100}, breakers={"max_drawdown_pct": 4})
+    assert (min(found.profits), found.tripped) == (-400, [])
+
+
+@both_sides
+@pytest.mark.parametrize("turn", [1, -1], ids=["held first", "held last"])
+def test_a_breaker_at_the_close_does_not_undo_a_limit_entry_within_the_bar(side: int, turn: int) -> None:
+    held, waiting = [FLAT, "100 100 97 98", "98 98 48 48"], [FLAT, FLAT, "100 100 48 48"]
+    found = backtest(side, {"limit": 98}, *(held, waiting)[::turn], breakers={"max_drawdown_pct": 4})
+    assert (found.profits[-1], found.tripped) == (-10_000, ["drawdown"])

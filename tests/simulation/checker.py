@@ -73,7 +73,8 @@ class Halt:
 def violations(book: Book, events: Iterable[Event]) -> list[Violation]:
     """Return the violations of a run. `events` are all of its events, with market data, in journal order."""
     with localcontext(EXACT):
-        checker = Checker(book)
+        checker, events = Checker(book), list(events)
+        checker.bars = {(each.key, each.occurred_at): each for each in events if isinstance(each, BarClosed)}
         for event in events:
             checker.process(event)
         return checker.close()
@@ -89,6 +90,8 @@ class Checker:
         self.orders: dict[str, Order] = {}
         self.halts: list[Halt] = []
         self.found: list[Violation] = []
+        self.bars: dict[tuple[str, int], BarClosed] = {}
+        """Bars by instrument and end, as far as they are known: a fill may be journaled before its bar."""
         self._intents = Intents(book)
         self._freshness = Freshness()
         self._entries = Entries(book)
@@ -134,6 +137,8 @@ class Checker:
         self._now = event.observed_at
         if isinstance(event, MARKET):
             self._market.append(event)
+            if isinstance(event, BarClosed):
+                self.bars[event.key, event.occurred_at] = event
             self.accounts.price[event.key] = price_of(event) or ZERO
         else:
             handle = self._handlers.get(type(event))
@@ -179,12 +184,10 @@ class Checker:
 
     def traded_at(self, fill: OrderFilled) -> int:
         """Return the latest time of a fill's trade. A bar ends just before the time that it and its fills carry."""
-        is_close = any(  # a fill at the next bar's open has the same time, but is only known with that bar
-            fill.observed_at == max(row.observed_at, row.occurred_at + self.latency_ns)
-            for row in reversed(self._market)
-            if row.occurred_at == fill.occurred_at and row.key == fill.key and isinstance(row, BarClosed)
-        )
-        return fill.occurred_at - is_close
+        bar = self.bars.get((fill.key, fill.occurred_at))
+        # A fill at the next bar's open has the same time, but is only known with that bar.
+        is_within = bar is not None and fill.observed_at <= max(bar.observed_at, bar.occurred_at + self.latency_ns)
+        return fill.occurred_at - is_within
 
     def _orders_on(self, instrument: str) -> list[Order]:
         return [order for order in self.orders.values() if order.request.instrument == instrument]

@@ -86,14 +86,20 @@ class Intents:
         elif isinstance(event, ConfirmationRequested) or (isinstance(event, TradeApproved) and not event.reduce_only):
             self._calls[event.instrument].answered = True
             self._accepted.add(event.proposal)
-        elif isinstance(event, TradeRejected) and event.proposal not in self._accepted and not event.adds:
-            call = self._calls[event.instrument]
+        elif isinstance(event, TradeRejected) and not event.adds:
+            self._on_rejected(event, self._calls[event.instrument], checker)
+        else:
+            self._follow_order(event, checker)
+
+    def _on_rejected(self, event: TradeRejected, call: Call, checker: Checker) -> None:
+        """Expect a new proposal, and allow the pause that follows a refusal, even of a trade that was confirmed."""
+        if event.proposal not in self._accepted:
             call.answered = event.limit == "stop_price"  # the price has already passed the proposed stop
             call.answered |= event.reason in ("similar trades lost", "losing pattern")  # these judge a signal once
             if not checker.halted(event.instrument) and event.limit != "hours":
                 call.too_small_at = call.bars
-        else:
-            self._follow_order(event, checker)
+        elif event.reason == "too small":
+            call.too_small_at = call.bars
 
     def _follow_order(self, event: Event, checker: Checker) -> None:
         """Count an entry as an answer if it fills, and not if it ends unfilled."""

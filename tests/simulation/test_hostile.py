@@ -6,6 +6,7 @@ from functools import cache
 
 import pytest
 
+from benchmarks.hostile import check_seed
 from quorum.schemas.events.control import BacklogFound, BookPaused, KillSwitchPulled, RulesChanged, TradeConfirmed
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRequested
@@ -33,6 +34,20 @@ def test_no_hostile_market_breaks_a_risk_invariant(seed: int) -> None:
 def test_breakers_do_what_their_actions_say_in_hostile_markets(seed: int) -> None:
     finished = run(with_breakers(styled_scenario_of(seed)))
     assert [*violations(finished.scenario.book, finished.events), *ignored_actions(finished)] == []
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(700_343, id="the price of an approval is rounded past the limit for confirmations"),
+        pytest.param(700_550, id="an entry fills with the last bar of a session"),
+        pytest.param(700_800, id="an entry is below min_notional at its collar"),
+        pytest.param(800_940, id="an entry is too small by the time it is confirmed"),
+    ],
+)
+def test_rare_markets_break_no_invariant_with_every_option_on(seed: int) -> None:
+    _, found = check_seed(seed, edits=False, styles=True, checks=True, exits=True, breakers=True)
+    assert found == []
 
 
 def test_the_seeds_cover_commands_breakers_and_order_outcomes() -> None:

@@ -9,11 +9,16 @@ from pathlib import Path
 
 import pytest
 
+from quorum.agents.pipeline import Desk
 from quorum.cli.book.files import load_book
+from quorum.replay.archive.sources import open_archive
 from quorum.replay.audit.run import audit
+from quorum.replay.log import JOURNAL, MemoryLog
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
+from quorum.schemas.codec import decode
 from quorum.schemas.errors import DivergedError
+from tests.simulation.hostile import merged
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"
 Lines = list[bytes]
@@ -38,10 +43,20 @@ def test_the_golden_session_passes_its_audit() -> None:
     assert audited == (195, 228, 257)
 
 
-def test_a_log_of_an_earlier_release_passes_its_audit(tmp_path: Path) -> None:
-    """Never regenerate this log. If it fails, a new default belongs in `FILE_DEFAULTS` and not in its struct."""
+def test_the_journal_of_an_earlier_release_leads_to_the_same_decisions(tmp_path: Path) -> None:
+    """Never regenerate this log. If it fails, a new default belongs in `FILE_DEFAULTS` and not in its struct.
+
+    Its fills are taken as recorded, because that release's exchange reported a stop after its bar.
+    """
     shutil.unpack_archive(SESSION.with_name("frozen-session.zip"), tmp_path)
-    assert _audit(tmp_path / "session") == (195, 228, 257)
+    run, log = tmp_path / "session", MemoryLog()
+    recorded = {path.stem: lines for path in run.glob("log/*.jsonl") if (lines := path.read_bytes().splitlines())}
+    desk = Desk(load_book(run / "book.json"))
+    [frame] = open_archive(run / "archive", desk.book).frames()
+    for entry in merged(map(decode, recorded.pop(JOURNAL)), frame):
+        for event in desk.apply(entry):
+            log.derived(event)
+    assert log.lines == recorded
 
 
 def _audit(run: Path) -> tuple[int, int, int]:

@@ -1,0 +1,180 @@
+"""Trade random rules on driftless walks at no cost. Any profit is then a fault of the simulated exchange.
+
+`python -m benchmarks.driftless` prints the mean profit per entry for each kind of order, data, volume and latency, and
+exits with status 1 if one is more than three standard errors above zero. Losses are expected: where the data leaves a
+doubt, the exchange decides against the book.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from quorum.agents.frame import BAR, TRADE, WIDTH, Frame
+from quorum.agents.pipeline import Desk
+from quorum.agents.series.evaluate import Runtime
+from quorum.replay.engine import Engine
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.strategies.load import load
+from tests.simulation.hostile import START, RandomModels
+from tests.strategies.rules import rule_book, rule_file
+
+NAME = "WALK/USD@x"
+PRICE, TICK, QUANTITY = 100.0, 0.01, 100
+BARS = 2_000
+STEPS = 256
+"""Steps of one tick in each bar. They skip no price, so a stop that fills at its trigger is no gift."""
+TRADES_PER_BAR = 4
+MOST_ERRORS = 3.0
+MARKETS = {
+    "bars": (BAR, False, 0),
+    "bars, 100 ms": (BAR, False, 100),
+    "thin bars": (BAR, True, 0),
+    "thin bars, 100 ms": (BAR, True, 100),
+    "thin bars, 70 s": (BAR, True, 70_000),
+    "thin trades, 100 ms": (TRADE, True, 100),
+}
+"""The kind of row, whether the volume is thin, and the latency."""
+
+
+def rule(**terms: str) -> Code:
+    """Return a rule that draws a side and these terms every four bars. `near` and `far` are random distances."""
+    return rule_file(f"""
+        minute = int(bar.time / 60) % 1000003
+        if minute % 4:
+            return FLAT if minute % 4 == 2 and minute % 3 else last
+        draw = minute * minute % 1000003 * 7919 % 1000003
+        side = LONG if draw % 2 else SHORT
+        near, far, price = side * (draw % 11 - 2) / 100, side * (10 + draw % 23) / 100, bar.close
+        return Want(side, {", ".join(f"{name}={value}" for name, value in terms.items())})
+        """)
+
+
+STOP, TARGET, LIMIT = {"stop": "price - far"}, {"target": "price + 0.2 * side"}, {"limit": "price - near"}
+COLLAR = {"risk": {"collar_last_bps": 100}}
+MANAGED = {
+    "strategy": {"stop_atr": 3.0},
+    "exits": {
+        "trail_atr": 1.0,
+        "break_even_atr": 0.5,
+        "add_every_atr": 0.3,
+        "max_hold_min": 3,
+        "take_profits": [{"at_atr": 0.5, "close_pct": 50}],
+    },
+}
+KINDS: dict[str, tuple[Code, dict[str, Any]]] = {
+    "market, stop": (rule(**STOP), {}),
+    "market, stop and target": (rule(**STOP, **TARGET), {}),
+    "collar, stop": (rule(**STOP), COLLAR),
+    "collar, stop and target": (rule(**STOP, **TARGET), COLLAR),
+    "limit, stop": (rule(**LIMIT, **STOP), {}),
+    "limit, target": (rule(**LIMIT, **TARGET), {}),
+    "limit, stop and target": (rule(**LIMIT, **STOP, **TARGET), {}),
+    **{
+        f"style {style}, stop": (rule(**STOP), {"execution": {"style": style, "steps": 2, "then": "cross"}})
+        for style in ("limit", "post_only", "chase", "twap")
+    },
+    "managed exits": (rule(**STOP), MANAGED),
+}
+"""The rule and the book's sections for each kind of order."""
+
+
+class Profit(NamedTuple):
+    """Mean profit per approved entry and its standard error, in basis points of a full entry at the first price."""
+
+    entries: int
+    mean: float
+    error: float
+
+    @property
+    def errors(self) -> float:
+        """The mean in standard errors."""
+        return self.mean / self.error
+
+
+def walk(seed: int, kind: int, *, is_thin: bool) -> Frame:
+    """Return a walk as bars or as trades. Every fifth bar opens with a gap. Most rows of a thin market are tiny."""
+    random = np.random.default_rng(seed)
+    steps = 2 * random.integers(0, 2, (BARS, STEPS)) - 1
+    steps[:, 0] = np.rint(random.normal(0, STEPS**0.5, BARS)) * (random.integers(5, size=BARS) == 0)
+    prices = np.round(PRICE + TICK * steps.cumsum().reshape(BARS, STEPS), 2)
+    count = BARS if kind == BAR else BARS * TRADES_PER_BAR
+    is_tiny = (np.arange(count) % 2 == 1) | (random.integers(5, size=count) == 0)  # an entry's first bar always is
+    sizes = QUANTITY * np.where(is_thin & is_tiny, 0.5, 1000.0)
+    values, every_ns = np.zeros((count, WIDTH)), BARS * NS_PER_MIN // count
+    if kind == BAR:
+        values.T[:] = prices[:, 0], prices.max(axis=1), prices.min(axis=1), prices[:, -1], sizes, [every_ns] * count
+    else:
+        values.T[:2] = prices.ravel()[:: STEPS // TRADES_PER_BAR], sizes
+    starts = START + (seed * count + np.arange(count)) * every_ns  # the rule draws from the time
+    kinds, instruments, ends = np.full(count, kind), np.zeros(count, np.int64), starts + every_ns
+    return Frame((NAME,), kinds, instruments, starts, ends, ends, values)
+
+
+def book_of(name: str, latency_ms: int) -> Book:
+    """Return a book that pays nothing, and whose stops fill at their triggers."""
+    code, sections = KINDS[name]
+    free = dict.fromkeys(("maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0)
+    sections = sections | {"risk": {"order_quantity": QUANTITY, **sections.get("risk", {})}}
+    instrument = {"id": NAME, "lot_size": 1, "tick_size": str(TICK)}
+    return rule_book(code, [instrument], cash=1_000_000, venue={**free, "latency_ms": latency_ms}, **sections)
+
+
+class Tally:
+    """A log that keeps the equity marks and counts the entries."""
+
+    def __init__(self, book: Book) -> None:
+        self.equities, self.entries = [float(book.cash)], 0
+
+    def journal(self, event: Event) -> None:
+        """Ignore an input."""
+
+    def derived(self, event: Event) -> None:
+        """Note a mark or an entry."""
+        if type(event) is EquityMarked:
+            self.equities.append(float(event.equity))
+        elif type(event) is TradeApproved:
+            self.entries += not event.reduce_only
+
+
+def profit(orders: str, market: str, seeds: range) -> Profit:
+    """Replay a walk per seed. Changes of equity between marks are uncorrelated, which gives the standard error."""
+    kind, is_thin, latency_ms = MARKETS[market]
+    book, changes, entries = book_of(orders, latency_ms), list[float](), 0
+    for seed in seeds:
+        tally, desk = Tally(book), Desk(book, Runtime(load))
+        list(Engine(desk, SimulatedExchange(book), RandomModels(0), tally).run([walk(seed, kind, is_thin=is_thin)]))
+        changes += np.diff(tally.equities).tolist()
+        entries += tally.entries
+    bps = 1e4 / (PRICE * QUANTITY * entries)
+    return Profit(entries, sum(changes) * bps, float(np.std(changes)) * len(changes) ** 0.5 * bps)
+
+
+def main() -> None:
+    """Print a Markdown table, with a row for each kind of order and a column for each market."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--walks", type=int, default=5, help=f"walks of {BARS:,} minutes for each figure")
+    parser.add_argument("--seed", type=int, default=0, help="seed of the first walk")
+    parser.add_argument("--only", choices=KINDS, help="run one kind of order")
+    arguments = parser.parse_args()
+    seeds, found = range(arguments.seed, arguments.seed + arguments.walks), list[Profit]()
+    print(f"| orders | {' | '.join(MARKETS)} |\n|---|{'--:|' * len(MARKETS)}")
+    for name in [arguments.only] if arguments.only else KINDS:
+        row = [profit(name, market, seeds) for market in MARKETS]
+        print(f"| {name} | {' | '.join(f'{each.mean:+.2f} ± {each.error:.2f}' for each in row)} |", flush=True)
+        found += row
+    most, entries = max(each.errors for each in found), sum(each.entries for each in found)
+    print(f"\n{len(found)} figures from {entries:,} entries; the highest is {most:+.1f} standard errors from zero")
+    sys.exit(most > MOST_ERRORS)
+
+
+if __name__ == "__main__":
+    main()

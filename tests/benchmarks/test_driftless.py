@@ -1,0 +1,29 @@
+"""Random rules earn nothing on driftless walks, and the benchmark notices an exchange on which they do."""
+
+from __future__ import annotations
+
+import pytest
+
+from benchmarks.driftless import MOST_ERRORS, profit
+from quorum.replay.exchange import trading
+from quorum.replay.exchange.matching import Hit, Working, first_hit
+from quorum.replay.exchange.path import Leg, Moment
+
+CASE = "collar, stop", "thin bars, 100 ms", range(5)
+
+
+def test_an_entry_that_fills_in_parts_earns_nothing() -> None:
+    assert abs(profit(*CASE).errors) < MOST_ERRORS
+
+
+def test_a_stop_that_spares_the_rest_of_its_entry_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    def stops_first(orders: list[Working], bar: Moment, leg: Leg) -> tuple[Working, Hit] | None:
+        found = first_hit(orders, bar, leg)
+        if found is None or found[0].request.order_type != "limit":
+            return found
+        stops = [order for order in orders if order.request.order_type == "stop"]
+        hits = (first_hit(stops, bar, Leg("inside", leg.start, extreme)) for extreme in bar.values[1:3])
+        return next(filter(None, hits), found)
+
+    monkeypatch.setattr(trading, "first_hit", stops_first)
+    assert profit(*CASE).errors > MOST_ERRORS

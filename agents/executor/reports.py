@@ -47,14 +47,15 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
     elif state.asked_at <= deadline:
         placed.find_at = min(state.again_at(placed.changed_at), deadline + 1)
     else:
-        placed.order.failures += placed.status == "sent" and placed.order.role == "stop"
-        placed.order.unplaced += placed.status == "sent"
-        if placed.order.role == "exit" and placed.order.unplaced >= MAX_LOST and not line.is_guarded:
-            placed.order.retry_at = state.now + RECONCILE_NS  # the stop returns meanwhile
         _miss(state, line, placed)
 
 
 def _miss(state: State, line: Line, placed: Placed) -> None:
+    order = placed.order
+    order.failures += placed.status == "sent" and order.role == "stop"
+    order.unplaced += placed.status == "sent"
+    if order.role == "exit" and order.unplaced >= MAX_LOST and not line.is_guarded:
+        order.retry_at = state.now + RECONCILE_NS  # the stop returns meanwhile
     signal(state, placed, "absent", reason="the venue does not know the order")
     placed.find_at = NEVER
     _recount(state, line)
@@ -68,7 +69,7 @@ def on_open_orders(state: State, line: Line, listing: Sequence[OrderReport]) -> 
     """
     line.orders_at, forgotten = state.now + POLL_NS, []
     for placed in line.live.values():
-        if placed.status in ("open", "canceling"):
+        if _should_be_listed(state, line, placed):
             placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
     for listed in listing:
         # A MetaTrader broker may overwrite the comment that holds the client id.
@@ -84,8 +85,15 @@ def on_open_orders(state: State, line: Line, listing: Sequence[OrderReport]) -> 
         _recount(state, line)
     for placed in list(line.live.values()):
         cannot_find = state.backoffs.get((Find, placed.placement.id), Backoff()).failures >= MAX_FAILURES
-        if cannot_find and placed.status in ("open", "canceling") and 0 < placed.unlisted_at <= state.now - POLL_NS:
+        if cannot_find and _should_be_listed(state, line, placed) and 0 < placed.unlisted_at <= state.now - POLL_NS:
             _miss(state, line, placed)
+
+
+def _should_be_listed(state: State, line: Line, placed: Placed) -> bool:
+    """Return whether a placement is open unless it has ended. Only a lookup settles an entry: it could trade twice."""
+    if placed.status == "sent":
+        return placed.order.role != "entry" and state.asked_at > _deadline(line, placed.placement)
+    return placed.status in ("open", "canceling")
 
 
 def _recount(state: State, line: Line) -> None:

@@ -270,6 +270,7 @@ class S3Store:
         if isinstance(error, failures.ClientError) and (keys := self._session.get_credentials()):
             said = error.response.get("Error", {})
             for secret in filter(None, (keys.secret_key, keys.token)):  # a server may quote the request
+                said["Code"] = str(said.get("Code", "")).replace(secret, "[hidden]")
                 said["Message"] = str(said.get("Message", "")).replace(secret, "[hidden]")
         return StoreError(f"{place}: {_reason(error, self.endpoint)}")
 

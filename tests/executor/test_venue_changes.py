@@ -314,6 +314,15 @@ def test_the_stop_returns_while_the_venue_loses_every_exit(kind: str) -> None:
     assert case.positions() == [0, 0]
 
 
+@every_kind
+def test_the_stop_returns_while_exits_get_lost_and_cannot_be_looked_up(kind: str) -> None:
+    case = Case(kind)
+    lose_exits(case)
+    case.break_calls("find")
+    case.kill(100)
+    assert is_protected(case, BTC)
+
+
 def test_a_write_off_waits_for_a_stop_that_still_rests() -> None:
     case = Case("perpetual")
     case.break_calls("cancel")

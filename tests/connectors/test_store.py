@@ -323,6 +323,17 @@ def test_an_unreachable_endpoint_is_named_without_its_password(s3_lake: str, mon
     assert "hush" not in str(failed.value)
 
 
+def test_a_token_that_the_store_quotes_is_hidden(
+    proxy: FaultProxy, s3_lake: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "hush")
+    body = b"<Error><Code>Bad-hush</Code><Message>no token hush</Message></Error>"
+    monkeypatch.setattr(proxy, "ask", lambda *_: (400, [("Content-Type", "application/xml")], body))
+    with pytest.raises(StoreError, match="no token") as failed:
+        open_store(s3_lake).get("a")
+    assert "hush" not in str(failed.value)
+
+
 @pytest.mark.parametrize(
     ("status", "code", "sentence"),
     [

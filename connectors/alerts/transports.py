@@ -14,11 +14,11 @@ from urllib.error import HTTPError, URLError
 from urllib.parse import unquote, urlsplit
 from urllib.request import HTTPRedirectHandler, Request, build_opener
 
-from quorum.connectors.feeds.http import retry_delay_s
 from quorum.connectors.keys import Origin, origin_of, secret_in
 from quorum.connectors.models import aws
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.provider import CallError
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.errors import QuorumError, SecretError
 
 TIMEOUT_S = 10.0

@@ -1,11 +1,9 @@
-"""Shared by the HTTP feeds: size limits, waits that a service asks for, and errors without secrets."""
+"""Shared by the HTTP feeds: size limits, and errors without secrets."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from datetime import UTC
-from email.utils import parsedate_to_datetime
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -13,7 +11,6 @@ import aiohttp
 import msgspec
 
 from quorum.connectors.importers.report import printable
-from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 
 _FAILURES = (aiohttp.ClientError, TimeoutError, OSError)
@@ -23,7 +20,6 @@ _REQUEST = aiohttp.ClientTimeout(total=30.0, sock_connect=10.0)
 MAX_BODY_BYTES = 8_000_000
 REFUSED_S = 300.0
 """Pause after a service has rejected our credentials, in seconds. Only a corrected key changes its answer."""
-_LONGEST_WAIT_S = 86_400.0
 _HIDDEN = "(hidden)"
 _NO_ADDRESS = "`url` is not a valid address; write https://HOST/PATH"
 
@@ -84,32 +80,6 @@ async def read_body(response: aiohttp.ClientResponse, limit: int = MAX_BODY_BYTE
         if size > limit:
             return None
     return b"".join(parts)
-
-
-def retry_delay_s(headers: Mapping[str, str], now_ns: int) -> float:
-    """Return the wait that a service asks for with Retry-After or x-rate-limit-reset, in seconds; 0 if it asks for
-    none.
-
-    `headers` are a response's, with case-insensitive names.
-    """
-    after, reset = headers.get("Retry-After", "").strip(), headers.get("x-rate-limit-reset", "").strip()
-    if after.isascii() and after.isdigit():
-        wait_s = float(after)
-    elif after:
-        wait_s = _seconds_until(after, now_ns)
-    elif reset.isascii() and reset.isdigit():
-        wait_s = int(reset) - now_ns / NS_PER_S
-    else:
-        wait_s = 0.0
-    return min(max(wait_s, 0.0), _LONGEST_WAIT_S)
-
-
-def _seconds_until(date: str, now_ns: int) -> float:
-    try:
-        at = parsedate_to_datetime(date)
-    except ValueError:
-        return 0.0
-    return (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp() - now_ns / NS_PER_S
 
 
 def try_decode(decode: Callable[[bytes], Any], data: bytes) -> Any:  # noqa: ANN401 - return type of the decoder

@@ -15,11 +15,12 @@ from msgspec import Raw, Struct
 from msgspec.json import Decoder
 
 from quorum.connectors.archive.tidy import address_id
-from quorum.connectors.feeds.http import REFUSED_S, Service, read_body, retry_delay_s, try_decode
+from quorum.connectors.feeds.http import REFUSED_S, Service, read_body, try_decode
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import NewsApiFeed
 from quorum.connectors.feeds.texts import OVERLAP_NS, RecentIds, TextPublisher, any_of, iso, iso_ns, news, plain_text
 from quorum.connectors.keys import key_for
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished

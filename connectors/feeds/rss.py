@@ -19,11 +19,12 @@ import feedparser
 from feedparser.encodings import convert_to_utf8
 
 from quorum.connectors.archive.tidy import address_id, content_id, text_hash
-from quorum.connectors.feeds.http import REFUSED_S, Service, read_body, retry_delay_s
+from quorum.connectors.feeds.http import REFUSED_S, Service, read_body
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import RssFeed
 from quorum.connectors.feeds.texts import RecentIds, TextPublisher, news, plain_text
 from quorum.connectors.keys import key_for
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
 

@@ -13,11 +13,12 @@ from typing import Any
 import aiohttp
 
 from quorum.connectors.feeds import xwire as wire
-from quorum.connectors.feeds.http import REFUSED_S, Service, read_body, retry_delay_s, try_decode
+from quorum.connectors.feeds.http import REFUSED_S, Service, read_body, try_decode
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import XFeed
 from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, tweet
 from quorum.connectors.keys import key_for
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import TweetPosted

@@ -11,10 +11,11 @@ from aiohttp import web
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.feeds.http import Service, retry_delay_s
+from quorum.connectors.feeds.http import Service
 from quorum.connectors.feeds.kinds import open_feed
 from quorum.connectors.feeds.settings import load_feeds
 from quorum.connectors.feeds.texts import Keys, TextPublisher, iso, iso_ns, news, plain_text
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_TEXT_CHARS

@@ -1,8 +1,9 @@
 """Combines the verdicts on a question into one signal once enough models agree, or the deadline passes.
 
 Only a model's first verdict counts, and only if it is on time. Failures and abstentions are not votes. If too few
-models take a side, the fallback model's vote decides, provided that it took one. A question fails only after every
-model has answered or the deadline has passed, so the order of the answers does not matter.
+models take a side because some have failed, the fallback model's vote decides, provided that it took one. It never
+replaces a model that abstains. A question fails only after every model has answered or the deadline has passed, so the
+order of the answers does not matter.
 
 Votes may be weighted by measured accuracy. An action then wins if its models weigh more than `agree` - 1/2 equal votes.
 If `agree` is 2 or more, at least two models must agree. See docs/voting.md.
@@ -239,7 +240,9 @@ class Consensus(Agent[ConsensusState]):
         waiting = [] if time_is_up else [model for model in question.models if model not in question.votes]
         fallback = self.book.consensus.fallback
         if fallback in taken and not self._suffice(question, taken + waiting):
-            return (self._reached(cause, question_id, question, question.votes[fallback].action, only=fallback),)
+            down = [vote.model for vote in _all_votes(question, SILENT) if vote.failure and vote.model not in waiting]
+            if self._suffice(question, taken + down):
+                return (self._reached(cause, question_id, question, question.votes[fallback].action, only=fallback),)
         return () if waiting else self._failed(cause, question_id, question, answered=self._suffice(question, taken))
 
     def _suffice(self, question: OpenQuestion, models: Sequence[str]) -> bool:

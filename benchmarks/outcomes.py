@@ -40,7 +40,7 @@ def book_of(*, detailed: bool) -> Book:
             "features": {"ema_fast": 400, "ema_slow": 1000},
             "models": {name: {"kind": name} for name in names},
             "analysts": {"models": names},
-            "consensus": {"agree": 2, "fallback": "trend"},
+            "consensus": {"agree": 1},  # without texts, only trend votes
             "outcomes": {"detailed": detailed},
         }
     )

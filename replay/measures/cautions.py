@@ -34,10 +34,10 @@ def _too_few_votes(book: Book, archive: Archive) -> Iterator[str]:
         return
     readers = [name for name in asked if book.models[name].kind == READS_PRICES or book.models[name].is_outside]
     needed = min(2, needed) if book.consensus.weights == "accuracy" else needed
-    if len(readers) >= needed or book.consensus.fallback in readers or _shows_texts(book, archive):
+    if len(readers) >= needed or _shows_texts(book, archive):
         return
     able = f"only {', '.join(readers)} can vote" if readers else "none can vote"
-    remedy = f"set consensus.fallback to {readers[0]}" if readers else "name a model of kind trend"
+    remedy = f"set consensus.agree to {len(readers)}" if readers else "name a model of kind trend"
     yield f"{needed} models must agree, but without texts {able}; import texts, or {remedy}"
 
 

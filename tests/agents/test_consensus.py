@@ -241,6 +241,22 @@ def test_ignores_uninvited_models_unknown_questions_and_repeated_votes(change: d
     assert settled(scene.send(clock(16))) == ("no_quorum", "failed")
 
 
+@pytest.mark.parametrize(
+    ("agree", "ballot", "outcome"),
+    [
+        (2, ("BUY", "abstain", "abstain"), ("abstained", "failed")),
+        (2, ("SELL", "abstain", "abstain"), ("abstained", "failed")),
+        (3, ("BUY", "abstain", "fail"), ("abstained", "failed")),
+        (2, ("SELL", "fail", "silent"), ("SELL", "fallback")),
+        (2, ("BUY", "abstain", "fail"), ("BUY", "fallback")),
+    ],
+)
+def test_the_fallback_replaces_only_models_that_are_down(agree: int, ballot: Sequence[Kind], outcome: Outcome) -> None:
+    scene, requests = asked_scene(3, agree, consensus={"fallback": "m0"})
+    answers = [answer(request, kind) for request, kind in zip(requests, ballot, strict=True) if kind != "silent"]
+    assert settled(scene.send(*answers, clock(16))) == outcome
+
+
 # Order of the answers
 
 
@@ -284,16 +300,16 @@ def expected(
         if suffice(decided_models):
             return "disagreement", "failed"
         fallback_vote = votes.get(fallback, "silent") if fallback is not None else "silent"
-        if fallback_vote in sides:
-            return fallback_vote, "fallback"
         lost = [model for model in range(models) if votes.get(model, "silent") in ("silent", "fail")]
-        return "no_quorum" if suffice(decided_models + lost) else "abstained", "failed"
+        if not suffice(decided_models + lost):
+            return "abstained", "failed"
+        return (fallback_vote, "fallback") if fallback_vote in sides else ("no_quorum", "failed")
 
     votes: dict[int, Kind] = {}
     for count, (model, kind) in enumerate(replies, start=1):
         votes[model] = kind
         missing = [m for m in range(models) if m not in votes]
-        kinds_of_future: tuple[Kind, ...] = ("BUY", "SELL", "HOLD", "fail")
+        kinds_of_future: tuple[Kind, ...] = ("BUY", "SELL", "HOLD", "abstain", "fail")
         futures = {
             result(votes | dict(zip(missing, future, strict=True)))
             for future in product(kinds_of_future, repeat=len(missing))

@@ -27,10 +27,11 @@ def cautions_of(root: Path, *, texts: bool = False, has_record: bool = False, **
 @pytest.mark.parametrize(
     ("sections", "reason"),
     [
-        ({}, "2 models must agree, .* only trend can vote; .*fallback to trend"),
+        ({}, "2 models must agree, .* only trend can vote; .*agree to 1"),
+        ({"consensus": {"fallback": "trend"}}, "only trend can vote"),
         ({"analysts": {"models": ["vader"]}, "consensus": {"agree": 1}}, "none can vote; .*kind trend"),
-        ({"consensus": {"fallback": "trend"}, "features": {"ema_slow": 91}}, "at most 90 bars, .* needs 91"),
-        ({"consensus": {"fallback": "trend"}, "on_unrecorded": "hold"}, "no recorded verdicts"),
+        ({"consensus": {"agree": 1}, "features": {"ema_slow": 91}}, "at most 90 bars, .* needs 91"),
+        ({"consensus": {"agree": 1}, "on_unrecorded": "hold"}, "no recorded verdicts"),
         ({"strategy": {"mode": "advisory", "rule": "none"}}, "rule is none"),
         ({"strategy": {"mode": "advisory"}, "cash": 90}, "largest order is worth 9.00 USD, .* less than 10.00"),
     ],
@@ -45,10 +46,10 @@ def test_warns_why_a_book_cannot_trade(sections: dict[str, Any], reason: str, tm
     [
         {"texts": True},
         {"has_record": True},
-        {"consensus": {"fallback": "trend"}},
+        {"consensus": {"agree": 1}},
         {"analysts": {"models": ["trend"]}, "consensus": {"agree": 1}},
         {"strategy": {"mode": "advisory"}},
-        {"strategy": {"mode": "override"}, "consensus": {"fallback": "trend"}, "features": {"ema_slow": 91}},
+        {"strategy": {"mode": "override"}, "consensus": {"agree": 1}, "features": {"ema_slow": 91}},
     ],
 )
 def test_does_not_warn_about_a_book_that_can_trade(options: dict[str, Any], tmp_path: Path) -> None:

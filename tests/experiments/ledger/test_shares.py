@@ -10,19 +10,24 @@ from decimal import Decimal
 from pathlib import Path
 from shutil import copytree, rmtree
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 import quorum as api
 from quorum.connectors.files.code import read_code
+from quorum.experiments.ledger.coalitions import _Silencer
 from quorum.experiments.ledger.shares import ledger_of
+from quorum.replay.cassette.gateway import failed
 from quorum.replay.report.compare import Finished
 from quorum.replay.report.ledger import RULE, VoterLedger
 from quorum.replay.report.page import without_section
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
+from quorum.schemas.events.verdicts import VerdictGiven
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.experiments.ledger.planted import FLIPS, MOVES, planted_run
+from tests.replay.test_gateway import book, request
 
 ALL = sum(map(abs, MOVES))
 """Profit of being right every day."""
@@ -68,16 +73,15 @@ def test_the_changed_orders_account_for_every_gain(ledger: VoterLedger) -> None:
     assert ledger.lines[1].steps[0].orders == []  # the coin only completes some quorums 100 ms earlier
 
 
-def test_a_fallback_earns_on_its_own(tmp_path: Path) -> None:
-    """The oracle alone now earns ALL. Beside it, the coin blocks the days on which it is wrong."""
+def test_a_fallback_does_not_stand_in_for_silenced_voters(tmp_path: Path) -> None:
     ledger = ledger_of(planted_run(tmp_path, {"consensus.fallback": "oracle"}))
-    assert_shares(ledger, (5 * ALL - LUCKY) / 6, (2 * LUCKY - ALL) / 6, (2 * ALL - LUCKY) / 6, 0)
+    assert_shares(ledger, ALL / 2 - LUCKY / 6, LUCKY / 3, ALL / 2 - LUCKY / 6, 0)
 
 
-def test_a_silenced_voter_is_waited_for_as_long_as_before(tmp_path: Path) -> None:
-    changes = {"consensus.fallback": "oracle", "models.copy.latency_ms": 7000}
-    alone = ledger_of(planted_run(tmp_path, changes)).lines[0].steps[-1]
-    assert {order.at % 60_000_000_000 for order in alone.orders if order.purpose == "entry"} == {7_000_000_000}
+def test_a_silenced_voter_is_waited_for_as_long_as_before() -> None:
+    verdict = failed(asked := request(), "refused", 7000)
+    silenced = _Silencer(Mock(answer=lambda _: verdict), book(), {asked.model}).answer(asked)
+    assert (type(silenced), silenced.observed_at) == (VerdictGiven, verdict.observed_at)
 
 
 @pytest.mark.parametrize("votes", [True, False])

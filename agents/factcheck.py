@@ -60,7 +60,10 @@ class ComparedText(msgspec.Struct, kw_only=True):
 
 
 class FactcheckState(State, kw_only=True):
-    """`seen` maps the fingerprint of a text's words to the time at which it was first observed, oldest first."""
+    """`seen` maps the fingerprint of a text's words to the time at which it was first observed, oldest first.
+
+    If the text does not concern all instruments, there is an entry `FINGERPRINT/INSTRUMENT` for each that it concerns.
+    """
 
     seen: dict[str, int]
     vetted: list[ComparedText] = msgspec.field(default_factory=list)
@@ -69,6 +72,8 @@ class FactcheckState(State, kw_only=True):
     """Waiting texts by id, oldest first."""
     names: dict[str, str] = msgspec.field(default_factory=dict)
     """Skeleton of each vetted source's name to the name, if the book does not list its sources."""
+    is_by_instrument: bool = False
+    """False in a snapshot of release 0.1.0, whose `seen` names no instruments."""
 
 
 class Factcheck(Agent[FactcheckState]):
@@ -78,7 +83,7 @@ class Factcheck(Agent[FactcheckState]):
 
     def __init__(self, book: Book, features: Features) -> None:
         """`features` provides the price moves."""
-        super().__init__(book, FactcheckState(seen={}))
+        super().__init__(book, FactcheckState(seen={}, is_by_instrument=True))
         self._features = features
         self._sources = frozenset(source.casefold() for source in book.text.sources)
         self._looks = frozenset(skeleton(source) for source in book.text.sources)
@@ -93,6 +98,14 @@ class Factcheck(Agent[FactcheckState]):
         self._reads_gists = bool(self._meaning_pct) or (self._compares and settings.compare_facts)
         if self._reads_gists:
             table()  # a damaged table stops the book at its start, not at the first text
+
+    def _restored(self) -> None:
+        """Assign the fingerprints of release 0.1.0 to instruments, where the key of their text is still known."""
+        state = self.state
+        if not state.is_by_instrument:
+            keys = {at: key for at, key, _ in self._features.state.texts}
+            state.seen = {each: at for old, at in state.seen.items() for each in self._entries(old, keys.get(at, ""))}
+            state.is_by_instrument = True
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for posts, news, and a person's decisions on flagged texts."""
@@ -174,7 +187,7 @@ class Factcheck(Agent[FactcheckState]):
         self._forget(entry.observed_at)
         if entry.gist and entry.gist.stances:  # words alone have no digits and no question mark
             tokens = [*tokens, *entry.gist.stances, *entry.gist.numbers]
-        worded_before = self._was_worded_before(tokens, entry.observed_at)
+        worded_before = self._was_worded_before(tokens, entry.key, entry.observed_at)
         if self._is_copy(entry, self.state.vetted):
             return True
         if released:
@@ -224,17 +237,27 @@ class Factcheck(Agent[FactcheckState]):
         for text in [text for text, entry in waiting.items() if entry.expires_at < now]:
             del waiting[text]
 
-    def _was_worded_before(self, tokens: list[str], now: int) -> bool:
-        """Return whether the same words were seen recently, and remember them if not."""
+    def _was_worded_before(self, tokens: list[str], key: str, now: int) -> bool:
+        """Return whether every instrument that `key` concerns has had the same words recently, and remember them."""
         seen = self.state.seen
         oldest = now - self.book.text.dedupe_hours * 3600 * NS_PER_S
         while seen and (len(seen) >= MAX_REMEMBERED or next(iter(seen.values())) < oldest):
             del seen[next(iter(seen))]
         fingerprint = blake2b(" ".join(tokens).encode(), digest_size=8).hexdigest()
-        if fingerprint in seen:
+        each = [f"{fingerprint}/{instrument}" for instrument in self._concerned(key)]
+        if fingerprint in seen or all(entry in seen for entry in each):
             return True
-        seen[fingerprint] = now
+        seen |= {entry: now for entry in self._entries(fingerprint, key) if entry not in seen}
         return False
+
+    def _entries(self, fingerprint: str, key: str) -> list[str]:
+        """Return the entries of `seen` for a text."""
+        concerned = self._concerned(key)
+        is_for_all = len(concerned) == len(self._features.instruments)
+        return [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]
+
+    def _concerned(self, key: str) -> list[str]:
+        return [instrument for instrument in self._features.instruments if self._features.concerns(key, instrument)]
 
     # Claims
 

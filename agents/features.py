@@ -197,9 +197,7 @@ class Features(Agent[FeaturesState]):
 
     def concerns(self, key: str, instrument: str) -> bool:
         """Return whether a text's key names the instrument, its base, or none of the book's instruments."""
-        if key in (instrument, base_of(instrument)):
-            return True
-        return all(key not in (other, base_of(other)) for other in self.instruments)
+        return names(key, instrument) or not any(names(key, other) for other in self.instruments)
 
     def last_id(self, index: int) -> str:
         """Return the id of the last market event of the book's `index`-th instrument."""
@@ -207,6 +205,11 @@ class Features(Agent[FeaturesState]):
             return self.state.ids[index]
         _, kind, number, interval_ns, _ = self.state.seen[index].tolist()
         return row_id(self.instruments[index], kind, interval_ns, number)
+
+
+def names(key: str, instrument: str) -> bool:
+    """Return whether a text's key is the instrument or its base."""
+    return key in (instrument, base_of(instrument))
 
 
 def _unseen(count: int) -> Floats:

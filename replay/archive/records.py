@@ -1,6 +1,7 @@
 """Reads texts, funding rates, commands and verdicts of an archive as events, merged into the total order.
 
 Duplicates are dropped: if two records within a few thousand of each other have the same id, only the first is used.
+A text that was imported under several keys is no duplicate: each later copy gets an id of its own.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import attrgetter
 from typing import Any
+
+from msgspec.structs import replace
 
 from quorum.connectors.archive.folders import EVENT_KINDS
 from quorum.replay.archive.ahead import prefetch
@@ -35,15 +38,17 @@ def read_events(
 
     Raises ArchiveError at an invalid record, and if a file is not sorted by time.
     """
-    recent: dict[str, None] = {}
+    recent: dict[str, str] = {}
     streams = [_ranked(sequence, keys) for sequence in file_sequences]
-    for observed_at, _, _, id_, event in heapq.merge(*streams, key=lambda ranked: ranked[:4]):
+    for observed_at, _, key, own_id, event in heapq.merge(*streams, key=lambda ranked: ranked[:4]):
+        is_copy = isinstance(event, TweetPosted | NewsPublished) and recent.get(own_id, key) != key
+        id_ = f"{own_id}/{key}" if is_copy else own_id
         if id_ in recent or not start_ns <= observed_at < end_ns:
             continue
-        recent[id_] = None
+        recent[id_] = key
         if len(recent) > NEIGHBOURHOOD_ROWS:
             del recent[next(iter(recent))]
-        yield event
+        yield replace(event, id=id_) if is_copy else event
 
 
 def _ranked(sequence: Sequence[SourceFile], keys: frozenset[str] | None) -> Iterator[Ranked]:

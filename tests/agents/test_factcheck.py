@@ -62,6 +62,21 @@ def test_a_text_observed_long_after_publication_is_stale(age_s: float, expected:
 
 
 @pytest.mark.parametrize(
+    ("keys", "fates"),
+    [
+        (("BTC", "ETH", "ETH", "BTC"), ("vetted", "vetted", "duplicate", "duplicate")),
+        (("BTC", BTC, "CRYPTO", "ETH"), ("vetted", "duplicate", "vetted", "duplicate")),
+        (("ETH", "BTC", "CRYPTO"), ("vetted", "vetted", "duplicate")),
+    ],
+)
+def test_a_text_is_a_duplicate_only_for_instruments_that_have_had_it(
+    keys: tuple[str, ...], fates: tuple[str, ...]
+) -> None:
+    scene = scene_of()
+    assert tuple(fate(scene, tweet(1, "a merger is agreed", n, key=key)) for n, key in enumerate(keys)) == fates
+
+
+@pytest.mark.parametrize(
     "again",
     [
         "BTC to rally, says bank",

@@ -120,6 +120,8 @@ class AnalystsState(State, kw_only=True):
 
 
 MAX_SEEN_TEXTS = 512
+MARKET = "market"
+"""Key of texts about the whole market. Any other key that is not the instrument's may be another company's."""
 
 
 class Analysts(Agent[AnalystsState]):
@@ -275,9 +277,10 @@ class Analysts(Agent[AnalystsState]):
             if len(parts) == self._max_texts:
                 break
             if t.vetted and t.observed_at >= oldest and self._features.concerns(t.key, instrument):
-                parts.append(
-                    TextPart(cites=t.id, observed_at=t.observed_at, source=t.source, text=t.text, sentiment=t.sentiment)
+                part = TextPart(
+                    cites=t.id, observed_at=t.observed_at, source=t.source, text=t.text, sentiment=t.sentiment
                 )
+                parts.append(part if t.key == MARKET or f.names(t.key, instrument) else replace(part, about=t.key))
         return parts
 
     def _price_part(self, index: int, now: int) -> PricePart:

@@ -32,7 +32,7 @@ from quorum.schemas.book.book import (
     ModelSettings,
     StrategySettings,
 )
-from quorum.schemas.book.budget import BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.events.verdicts import NOTHING
 
 YEAR_MIN = 525_600

@@ -90,7 +90,7 @@ analysts:
 
 consensus:
   agree: 2                                      # models that must agree; fewer give no signal
-  fallback: ""                                  # decides alone if the others are late or have no text; "": hold
+  fallback: ""                                  # decides alone if the others fail or are late; "": hold
   min_confidence: 0.2                           # votes below this count as HOLD
   weights: equal                                # accuracy: weigh each model by how often it was right
   calibrate: false                              # true: replace stated confidence with the measured hit rate

@@ -39,6 +39,7 @@ from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import TradingWatch
 from quorum.replay.measures.trades import iso
 from quorum.replay.pace import WallPacer
+from quorum.replay.report.deciders import decided_by, of_failures
 from quorum.replay.report.outputs import finish, write_summary
 from quorum.replay.report.results import NO_EVENT, Summary, Unlogged, days, priced_of, trial_of_run
 from quorum.replay.rundir import BOOK, LOG, Prices, new_run
@@ -110,7 +111,7 @@ class Run:
             except NotRecordedError:
                 if self.settings.cassette is None:
                     raise
-                rmtree(out / LOG)
+                rmtree(out / LOG, ignore_errors=True)  # a run without a log has none
                 self._ask(on_progress, on_asked)
                 summary = self._run(out, on_progress)
         record_trials([trial_of_run(self.book, summary)])
@@ -227,11 +228,13 @@ class Run:
             log_sha256="",
             start_equity=float(self.book.cash),
             end_equity=float(equity),
+            decided_by=decided_by(self.book, None),
             caveats=(
                 *caveats.final_debt(float(equity), currency),
                 *of_trading,
                 *unmodeled(self.book, watch, prices, self._source.unmodeled).values(),
                 *caveats.cold_start(self.book, start, facts),
+                *of_failures(self.book, None, None, facts),
                 *caveats.of_lake(facts),
             ),
             stopped=watch.stop(start, engine.now),

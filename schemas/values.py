@@ -210,6 +210,14 @@ def _bytes_fault(value: object) -> Fault | None:
     return None
 
 
+def _json_fault(value: object) -> Fault | None:
+    try:
+        is_kept = msgspec.json.decode(msgspec.json.encode(value)) == value
+    except (RecursionError, TypeError, ValueError):
+        is_kept = False
+    return None if is_kept else Fault("", "is not a JSON value")
+
+
 def _word_test(words: tuple[str, ...]) -> Test:
     def test(value: str) -> Fault | None:
         return None if value in words else _wrong(value, f"one of {', '.join(words)}")
@@ -290,6 +298,7 @@ _BUILDERS: dict[type[inspect.Type], Callable[[Any, dict[str, Any]], Test]] = {
     inspect.StrType: lambda _, extra: _text_test(extra.get("length", ANY_NAME)),
     inspect.BoolType: lambda _, __: _bool_fault,
     inspect.BytesType: lambda _, __: _bytes_fault,
+    inspect.AnyType: lambda _, __: _json_fault,  # only in books
     inspect.LiteralType: lambda kind, _: _word_test(kind.values),
     inspect.StructType: lambda kind, _: _part_test((kind.cls,)),
     inspect.UnionType: lambda kind, _: _union_test(kind.types),

@@ -21,7 +21,13 @@ SLOW = {
     *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation", "system"),
     *("api/test_mcp.py", "api/test_openapi.py", "api/test_whatif.py"),
     *("connectors/venues", "executor/test_faults.py", "executor/test_simulation.py"),
-    *("cli/test_bucket.py", "cli/test_nightly.py", "cli/test_record.py", "cli/test_sql.py"),
+    *(
+        "cli/test_bucket.py",
+        "cli/test_nightly.py",
+        "cli/test_record.py",
+        "cli/test_failing_models.py",
+        "cli/test_sql.py",
+    ),
     *("connectors/backfill", "connectors/lake", "connectors/query", "connectors/feeds/test_contract.py"),
     *("replay/test_bucket.py", "replay/test_recording.py", "replay/test_tampering.py"),
     "experiments/recall/test_skill_or_memory.py",
@@ -178,6 +184,9 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if count := sum(NO_SEAWEEDFS in reason for reason in reasons):
         terminalreporter.section("seaweedfs")
         terminalreporter.write_line(f"TESTS SKIPPED BECAUSE SEAWEEDFS IS NOT INSTALLED: {count}")
+    if count := sum("no model server: " in reason for reason in reasons):
+        terminalreporter.section("model servers")
+        terminalreporter.write_line(f"TESTS SKIPPED BECAUSE LLAMA-SERVER OR OLLAMA IS NOT INSTALLED: {count}")
     missed = [reason for reason in reasons if MISSING_DATA in reason]
     if missed:
         terminalreporter.section("real data")

@@ -40,7 +40,7 @@ MAX_GUESSED_LOT_VALUE = Decimal(10)
 READS_TEXTS = {"asked": "[vader, textblob, trend]", "asked_says": "who is asked", "agree": 2}
 READS_PRICES = {
     "asked": "[trend]",
-    "asked_says": "the archive has no texts; with texts: [vader, textblob, trend], agree 2, fallback trend",
+    "asked_says": "no texts, so one voter decides on prices; with texts: [vader, textblob, trend], agree 2",
     "agree": 1,
 }
 
@@ -65,8 +65,6 @@ class Fitted(NamedTuple):
     has_texts: bool = True
     text_keys: tuple[str, ...] | None = None
     """Keys of the texts to follow; None follows the instruments' own symbols."""
-    fallback: str = ""
-    """The model that decides alone if the others have no text to read."""
 
     def settings(self) -> dict[str, Any]:
         """Return the values of the book template's placeholders, except its instruments."""
@@ -76,7 +74,6 @@ class Fitted(NamedTuple):
         symbols = tuple(dict.fromkeys(base_of(each.id) for each in self.instruments))
         return {
             **(READS_TEXTS if self.has_texts else READS_PRICES),
-            "fallback": self.fallback or '""',
             "keys": symbols if self.text_keys is None else self.text_keys,
             "currency": self._currency(),
             "periods_per_year": self.periods_per_year,
@@ -117,7 +114,7 @@ def fitted_to(archive: str, instruments: Sequence[str]) -> Fitted:
     if not archive:
         if not instruments:
             raise BookError("a book without an archive needs --instrument SYMBOL@venue, such as BTC/USDT@binance")
-        return Fitted(tuple(map(Traded, instruments)), fallback="trend")
+        return Fitted(tuple(map(Traded, instruments)), has_texts=False)
     if not archive.startswith(S3_PREFIX) and not Path(archive).is_dir():
         raise ArchiveError(
             f"{archive}: no such archive; create it with `quorum import`, choose another with --archive, or use"
@@ -151,7 +148,6 @@ def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
         max_volume_pct="10.0" if all(market.has_volume for market in markets) else "null",
         has_texts=has_texts,
         text_keys=_text_keys_of(inventory.text_keys, markets) if has_texts else None,
-        fallback="trend" if has_texts else "",
     )
 
 

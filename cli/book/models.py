@@ -183,7 +183,7 @@ def worst_of(book: Book, names: Sequence[str], question: VerdictRequested) -> De
 
     size = sent_bytes(render(question))
     outside = [book.models[name] for name in names if book.models[name].is_outside]
-    calls = [ATTEMPTS * worst_cost(price_of(model), size, model.max_reply_tokens) for model in outside]
+    calls = [ATTEMPTS * worst_cost(price_of(model), size, model.most_reply_tokens) for model in outside]
     return sum(calls, Decimal(0))
 
 

@@ -66,7 +66,7 @@ def new(
     """Write a starter book with a comment on every setting.
 
     Price and quantity steps, bar length, time limits and voters are fitted to the archive. Without texts in the
-    archive, only the price-based voter is asked. No voter needs a network.
+    archive, or without an archive, only the price-based voter is asked. No voter needs a network.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
     """
@@ -112,7 +112,7 @@ def book_yaml(
     if rule:
         settings |= {"rule": _scalar(rule), "stop_atr": "null", "target_atr": "null"}
     if rule and not mode:
-        settings |= {"asked": "[]", "asked_says": "none, so the rule trades alone", "fallback": '""'}
+        settings |= {"asked": "[]", "asked_says": "none, so the rule trades alone"}
     mode = mode or ("advisory" if rule else "consensus")
     if mode not in MODES:
         raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")

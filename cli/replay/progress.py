@@ -80,8 +80,10 @@ def print_summary(summary: Summary | Unlogged) -> None:
         console.print(f"funding paid: {paid}; liquidations: {totals.liquidations:,}", highlight=False, soft_wrap=True)
     if summary.interrupted:
         console.print("Partial: the run was interrupted.", style="bold")
+    if summary.decided_by:
+        console.print(summary.decided_by, highlight=False, markup=False, soft_wrap=True)
     for caveat in summary.caveats:
-        console.print(caveat, style="bold yellow", highlight=False, soft_wrap=True)
+        console.print(caveat, style="bold yellow", highlight=False, markup=False, soft_wrap=True)
     timing = summary.timing
     digest = summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
     console.print(

@@ -46,7 +46,8 @@ def record(
 
     Asks all questions that a replay would ask, within the book's budget, and saves the answers in a cassette. Questions
     that it already answers are not asked again. Ctrl-C keeps the answers; repeat the command to resume. Exits 1 if
-    questions remain unanswered, because the budget is spent or a model could not be reached.
+    a question has no vote. Questions that timed out, did not reach the model or exceeded the budget are asked again the
+    next time. A model that fails 20 questions in a row stops the recording.
 
     Example: quorum record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
@@ -76,18 +77,19 @@ def record(
     ):
         asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping)
     calls, cost = sum(asked.calls.values()), sum(asked.cost_usd.values())
+    failures = len(asked.failed) + asked.unusable
     sys.stdout.write(
-        f"{len(asked.requests):,} questions answered by {calls:,} calls for ${cost:.6f};"
-        f" {cassette} contains {len(asked.recorded):,} answers\n"
+        f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"
+        f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers\n"
     )
     exit_if_unanswered(asked)
 
 
 def exit_if_unanswered(asked: Asked) -> None:
-    """Print why questions have no answer and exit 1, if there are any."""
-    from quorum.replay.cassette.find import unanswered
+    """Print why questions have no vote and exit 1, if there are any."""
+    from quorum.replay.cassette.find import unanswered, unusable
 
-    reasons = unanswered(asked)
+    reasons = unanswered(asked) + unusable(asked)
     for reason in reasons:
         sys.stderr.write(f"quorum: {reason}\n")
     if reasons:

@@ -1,12 +1,13 @@
-"""The schema of a model's answer, and its strict parser.
+"""The form of a model's answer, and its strict parser.
 
-An answer must be JSON only, with no unknown fields and every value within the bounds of `VerdictGiven`. Any other
-answer is rejected with one sentence that the model can act on.
+An answer is one JSON object, with no unknown fields and every value within the bounds of `VerdictGiven`. An invalid
+stop, target or horizon costs only that field. Any other answer is rejected with one sentence that the model can act on.
 """
 
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from hashlib import sha256
 from typing import Any, cast, get_type_hints
 
@@ -28,6 +29,8 @@ MAX_ANSWER_BYTES = 200_000
 MAX_REASON_CHARS = 300
 OPTIONAL = ("size_hint", "stop_price", "target_price", "horizon_ms")
 """Fields that may be null."""
+_BLANK = {"key_factors": (), "risk_note": ""}
+"""Texts that a model may leave out or set to null."""
 _BOUNDS = ("minimum", "maximum", "maxItems")
 
 ANSWER_SCHEMA: dict[str, Any] = {
@@ -98,6 +101,18 @@ SHORT_SCHEMA: dict[str, Any] = {
 llama.cpp's grammars cannot bound a fraction."""
 SHORT_FORM = "The JSON object has three fields: reasoning (one short sentence), action and confidence."
 """Describes that schema to the model, which is constrained by it but never sees it."""
+FORM = """\
+Your answer is one JSON object with these fields:
+- reasoning: why, in two or three sentences
+- key_factors: a list of up to five short phrases that decided it
+- risk_note: one sentence on what could prove you wrong
+- action: "BUY", "SELL" or "HOLD"
+- confidence: from 0 to 1, not a percentage: how likely the action is right; 0 abstains
+- size_hint: from 0 to 1, the share of the usual size that you would take, or null
+- stop_price: the price at which the position was a mistake, or null
+- target_price: the price at which the position has done its work, or null
+- horizon_ms: how long the vote holds, in whole milliseconds (an hour is 3600000), or null"""
+"""Describes the answer in the prompt of a chat completion. Many servers never show a schema to the model."""
 
 
 class UnfitError(ValueError):
@@ -118,6 +133,22 @@ def strict_schema(version: PromptVersion) -> dict[str, Any]:
     return {**ANSWER_SCHEMA, "properties": fields, "required": list(fields)}
 
 
+def grammar_schema(version: PromptVersion) -> dict[str, Any]:
+    """Return the strict schema with the bounds that a server can compile into a grammar.
+
+    A grammar cannot bound a fraction, so shares are listed. The limits on texts keep a small model from running on.
+    """
+    schema, shares = strict_schema(version), [twentieths / 20 for twentieths in range(21)]
+    bounds: dict[str, dict[str, Any]] = {
+        "reasoning": {"maxLength": 800},
+        "key_factors": {"maxItems": 5, "items": {"type": "string", "maxLength": 120}},
+        "risk_note": {"maxLength": 300},
+        "confidence": {"enum": shares},
+        "size_hint": {"enum": [*shares, None]},
+    }
+    return schema | {"properties": {name: field | bounds.get(name, {}) for name, field in schema["properties"].items()}}
+
+
 def _form() -> type[Record]:
     """Return the record type of an answer: the fields of an opinion with the bounds of the event."""
     bounds = get_type_hints(VerdictGiven, include_extras=True)
@@ -131,41 +162,61 @@ def _form() -> type[Record]:
 _FORM = _form()
 _LAX = unbounded(_FORM)
 """Decodes values that are out of bounds, so that the error can name the bound."""
-_decode = msgspec.json.Decoder(_LAX).decode
 _test = record_test(_LAX)
 
 
 def parse(arguments: bytes | str) -> Opinion:
-    """Parse the tool's input, or the whole content of a reply in JSON mode. Raises UnfitError."""
+    """Parse an answer that is one JSON object and nothing else. Raises UnfitError."""
+    fields = _object_of(arguments)
+    answer = {name: value for name, value in fields.items() if name not in OPTIONAL}
+    opinion = _opinion_of(answer | {name: default for name, default in _BLANK.items() if fields.get(name) is None})
+    for name in OPTIONAL:
+        value = fields.get(name)
+        if name == "horizon_ms" and isinstance(value, float) and value.is_integer():
+            value = int(value)
+        try:
+            opinion = _opinion_of(msgspec.structs.asdict(opinion) | {name: value})
+        except UnfitError:
+            if name == "size_hint" and opinion.action != "HOLD":  # without it, the trade would have the full size
+                raise
+    return opinion
+
+
+def _object_of(arguments: bytes | str) -> dict[str, Any]:
     text = arguments.encode("utf-8", "surrogatepass") if isinstance(arguments, str) else arguments
     if not text.strip():
         raise _unfit("", "it is empty")
     if len(text) > MAX_ANSWER_BYTES:
         raise _unfit("", f"it has {len(text):,} bytes, and {MAX_ANSWER_BYTES:,} are allowed")
     try:
-        if not isinstance(json.loads(text, object_pairs_hook=_unique_fields), dict):
-            raise _unfit("", "it is not one JSON object")
-        answer = _decode(text)
+        fields = json.loads(text.decode(), object_pairs_hook=_unique_fields)
+        json.dumps(fields, ensure_ascii=False).encode()  # fails on half of a surrogate pair
     except _DuplicateFieldError:
         raise _unfit("", "a field stands twice in it") from None
-    except msgspec.ValidationError as error:
-        raise _unfit(*_field_and_reason(error)) from None
-    except (msgspec.DecodeError, RecursionError, json.JSONDecodeError, UnicodeDecodeError):
+    except (RecursionError, json.JSONDecodeError, UnicodeError):
         raise _unfit("", "it is not JSON") from None
-    except UnfitError:
-        raise
     except ValueError:  # a number with more digits than Python parses
         raise _unfit("", "a number in it is too long") from None
+    if not isinstance(fields, dict):
+        raise _unfit("", "it is not one JSON object")
+    return fields
+
+
+def _opinion_of(fields: dict[str, Any]) -> Opinion:
+    try:
+        answer = msgspec.convert(fields, _LAX)
+    except msgspec.ValidationError as error:
+        raise _unfit(*_field_and_reason(error)) from None
     fault = _test(answer)
     if fault is not None:
         raise _unfit(fault.path, fault.reason)
     return Opinion(**{name: getattr(answer, name) for name in Opinion.__struct_fields__})
 
 
-def answer_of(text: str) -> Answer:
-    """Parse the reply of a voter that gets no second attempt. An invalid one is returned as a failure."""
+def answer_of(text: str, read: Callable[[str], Opinion] = parse) -> Answer:
+    """Read the reply of a voter that gets no second attempt. An invalid one is returned as a failure."""
     try:
-        return Answer(said=parse(text), reply_sha256=sha256(text.encode()).hexdigest())
+        return Answer(said=read(text), reply_sha256=sha256(text.encode()).hexdigest())
     except UnfitError as unfit:
         return no_opinion("unparsable", str(unfit))
 

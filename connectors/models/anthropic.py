@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from quorum.connectors.models.answers import ANSWER_SCHEMAS, TOOL, TOOL_TEXT
+from quorum.connectors.models.dialect import Dialect, Wording
 from quorum.connectors.models.http import exchange, http_client
 from quorum.connectors.models.keys import address_of
 from quorum.connectors.models.prompts import Rendered
@@ -15,6 +16,7 @@ from quorum.connectors.models.provider import (
     Reply,
     Response,
     corrected,
+    extra_body_of,
     name_of,
     reply_of,
     supports_forced_tool_call,
@@ -62,29 +64,31 @@ class Messages:
             http_client=http_client(anthropic, address),
         )
         self._send = client.messages.with_streaming_response.create
-        self._settings: dict[str, Any] = {
-            "model": settings.model_id,
-            "max_tokens": settings.max_reply_tokens,
+        self._model_id, self._extra = settings.model_id, extra_body_of(settings)
+        fields: dict[str, Any] = {
             "tools": [{"name": TOOL, "description": TOOL_TEXT, "input_schema": ANSWER_SCHEMAS[version]}],
             "tool_choice": {**_choice(settings.model_id), "disable_parallel_tool_use": True},
         }
         if settings.temperature is not None:
-            # The newest models accept no temperature, so the SDK no longer has a parameter for it.
-            self._settings["extra_body"] = {"temperature": settings.temperature}
+            fields["temperature"] = settings.temperature
+        self._dialect = Dialect(settings.model_id, Wording(fields, has_system_role=False))
 
-    def call(self, rendered: Rendered, correction: str, within_s: float) -> Reply:
+    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError."""
         system, user = corrected(rendered, correction)
-        message = exchange(
-            self._sdk,
-            self._send,
-            _decode,
-            within_s,
-            self._secret,
-            system=system,
-            messages=[{"role": "user", "content": user}],
-            **self._settings,
-        )
+        with self._dialect.wording() as wording:
+            message = exchange(
+                self._sdk,
+                self._send,
+                _decode,
+                within_s,
+                self._secret,
+                model=self._model_id,
+                max_tokens=reply_tokens,
+                system=system,
+                messages=[{"role": "user", "content": user}],
+                extra_body=self._extra | wording.fields,
+            )
         return reply_of(_response_of(message))
 
 

@@ -14,9 +14,11 @@ from quorum.connectors.models.aws import broken, client, refused
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
+    UNKNOWN,
     Reply,
     Response,
     corrected,
+    extra_body_of,
     name_of,
     reply_of,
     supports_forced_tool_call,
@@ -72,30 +74,32 @@ class Converse:
         SecretError if AWS credentials may not be sent to the endpoint.
         """
         self._converse = _client(settings, longest_s).converse
-        inference: dict[str, Any] = {"maxTokens": settings.max_reply_tokens}
-        if settings.temperature is not None:
-            inference["temperature"] = settings.temperature
+        self._sampling = {} if settings.temperature is None else {"temperature": settings.temperature}
         form = {"json": {name: ANSWER_SCHEMAS[version][name] for name in _FIELDS}}
         tool = {"toolSpec": {"name": TOOL, "description": TOOL_TEXT, "inputSchema": form}}
         self._settings: dict[str, Any] = {
             "modelId": settings.model_id,
-            "inferenceConfig": inference,
             "toolConfig": {"tools": [tool], "toolChoice": tool_choice(settings.model_id)},
         }
+        if extra := extra_body_of(settings):
+            self._settings["additionalModelRequestFields"] = extra
         if settings.guardrail:
             self._settings["guardrailConfig"] = {
                 "guardrailIdentifier": settings.guardrail,
                 "guardrailVersion": settings.guardrail_version,
             }
 
-    def call(self, rendered: Rendered, correction: str, within_s: float) -> Reply:
+    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError. A read may take `longest_s` even if `within_s` is shorter."""
         from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415 - slow to import
 
         system, user = corrected(rendered, correction)
         try:
             answer = self._converse(
-                system=[{"text": system}], messages=[{"role": "user", "content": [{"text": user}]}], **self._settings
+                system=[{"text": system}],
+                messages=[{"role": "user", "content": [{"text": user}]}],
+                inferenceConfig={"maxTokens": reply_tokens, **self._sampling},
+                **self._settings,
             )
         except ClientError as error:
             raise refused(error.response) from None
@@ -142,11 +146,12 @@ def _response_of(response: _Converse) -> Response:
     trace = response.trace if isinstance(response.trace, dict) else {}
     router = trace.get("promptRouter")
     blocks = response.output.message.content
+    prompt, reply, total = (tokens_of(usage.get(f"{name}Tokens")) for name in ("input", "output", "total"))
     return Response(
         texts=tuple(block.text for block in blocks if block.text is not None),
         calls=tuple((block.tool_use.name, json.dumps(block.tool_use.input)) for block in blocks if block.tool_use),
         stop=name_of(response.stop_reason),
         model_version=name_of(router.get("invokedModelId")) if isinstance(router, dict) else "",
-        prompt_tokens=tokens_of(usage.get("inputTokens")),
-        reply_tokens=tokens_of(usage.get("outputTokens")),
+        prompt_tokens=prompt if UNKNOWN in (prompt, reply) else max(prompt, total - reply),  # with cached tokens
+        reply_tokens=reply,
     )

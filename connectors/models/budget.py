@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Literal, NamedTuple, Protocol
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.budget import BudgetSettings, Caps
+from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted
 

@@ -1,7 +1,8 @@
 """A voter backed by a provider. It pays for each call, emits its events, limits its time and parses its answer.
 
 A question costs at most two calls. The second is a request to correct an invalid answer, or a retry of a call that the
-provider did not accept. An invalid answer is never turned into an opinion.
+provider did not accept or that had too little room to think. Refusals that teach the provider's dialect are free, and
+do not count. An invalid answer is never turned into an opinion.
 """
 
 from __future__ import annotations
@@ -13,13 +14,15 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from quorum.connectors.archive.tidy import tidied
-from quorum.connectors.models.answers import UnfitError, parse
+from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.deadline import Calls
+from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.mask.question import scaled_back
 from quorum.connectors.models.prices import price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import CallError, Outcome, Provider, Reply, corrected, parameters_sha256
+from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
 from quorum.schemas.book.book import ModelSettings, PromptVersion
 from quorum.schemas.events.verdicts import NOTHING, FailReason, ModelCallEnded, ModelCallStarted, VerdictRequested
@@ -54,6 +57,24 @@ class _Call(NamedTuple):
     cost_usd: Decimal
 
 
+class _Room:
+    """The limit of a model's replies, which may grow if the book sets none."""
+
+    def __init__(self, settings: ModelSettings) -> None:
+        self._first, self._most = settings.first_reply_tokens, settings.most_reply_tokens
+        self.tokens = self._first
+        self.most_billed = 0
+        """Most reply tokens billed for one call. Some services do not count thinking against the limit."""
+
+    def fit(self, error: CallError, limit: int) -> None:
+        """Adjust the limit after a failed call that had `limit`. If another call may do better, the error says so."""
+        if error.is_cut_off and len(error.text) < limit == self._first < self._most:  # a token has several characters
+            self.tokens = self._most if self.tokens == limit else self.tokens
+            error.outcome, error.detail = "unavailable", f"the model used up its {limit:,} tokens by thinking"
+        elif limit > self._first and "token" in error.complaint and not error.is_reworded:
+            self.tokens, error.is_reworded = min(self.tokens, limit // 2), True
+
+
 class ModelClient:
     """Client for one model of a provider. Thread-safe."""
 
@@ -76,6 +97,7 @@ class ModelClient:
         self._price = price_of(settings)
         self._parameters = parameters_sha256(settings, version)
         self._calls: Calls[Reply] = Calls()
+        self._room = _Room(settings)
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         """Answer within `within_s` seconds. Raises only errors from `emit` or the budget, if they cannot persist an
@@ -84,8 +106,8 @@ class ModelClient:
         until = time.monotonic() + within_s - SPARE_S
         rendered = render(request)
         calls: list[_Call] = []
-        correction = ""
-        for attempt in (1, 2):
+        correction, is_retry = "", False
+        for attempt in range(1, MAX_LESSONS + 3):
             if until - time.monotonic() < MIN_CALL_S:
                 return self._answer(calls, "timeout", "no time is left for a call")
             try:
@@ -93,11 +115,13 @@ class ModelClient:
             except OverBudgetError as error:
                 return self._answer(calls, "over_budget", str(error))
             calls.append(call)
-            if isinstance(call.result, Opinion) or not call.result.may_retry:
+            if isinstance(call.result, Opinion):
                 break
-            correction = call.result.detail if call.result.outcome == "unparsable" else ""
-            if attempt == 1 and not _wait_for_retry(call.result, until):
+            if call.result.is_reworded:
+                continue
+            if is_retry or not call.result.may_retry or not _wait_for_retry(call.result, until):
                 break
+            correction, is_retry = call.result.detail if call.result.outcome == "unparsable" else "", True
         return self._answer(calls)
 
     def _answer(self, calls: list[_Call], reason: FailReason = "unavailable", detail: str = "") -> Answer:
@@ -124,7 +148,8 @@ class ModelClient:
         """
         sent = corrected(rendered, correction)
         started_at = self._clock()
-        worst = worst_cost(self._price, sent_bytes(sent), self._settings.max_reply_tokens)
+        limit = self._room.tokens
+        worst = worst_cost(self._price, sent_bytes(sent), max(limit, self._room.most_billed))
         hold = self._budget.reserve(self._name, worst, started_at)
         cost = NOTHING  # cost if the call is never made
         try:
@@ -132,26 +157,33 @@ class ModelClient:
             self._emit(started)
             cost = worst
             begun = time.monotonic()
-            call = self._send_and_parse(request, rendered, correction, until - begun, worst)
-            cost = call.cost_usd
+            call = self._send_and_parse(request, rendered, correction, until - begun, worst, limit)
+            cost, self._room.most_billed = call.cost_usd, max(self._room.most_billed, call.reply_tokens)
             self._emit(self._end_event(request, started, call, round((time.monotonic() - begun) * 1000)))
         finally:
             self._budget.settle(hold, cost)
         return call
 
     def _send_and_parse(
-        self, request: VerdictRequested, rendered: Rendered, correction: str, within_s: float, worst: Decimal
+        self,
+        request: VerdictRequested,
+        rendered: Rendered,
+        correction: str,
+        within_s: float,
+        worst: Decimal,
+        limit: int,
     ) -> _Call:
         """Make a call and parse its answer. If its token usage is unknown, the worst case is charged."""
         try:
-            reply = self._calls.run(lambda: self._provider.call(rendered, correction, within_s), within_s)
+            reply = self._calls.run(lambda: self._provider.call(rendered, correction, within_s, limit), within_s)
         except CallError as error:
+            self._room.fit(error, limit)
             return self._completed(error, error, error.text, worst)
         except Exception as error:  # noqa: BLE001 - the message may quote a header or an address with a secret
             unknown = CallError("unavailable", f"the call failed by a {type(error).__name__}")
             return self._completed(unknown, unknown, "", worst)
         try:
-            result: Opinion | CallError = scaled_back(parse(reply.arguments), request)
+            result: Opinion | CallError = scaled_back(opinion_in(reply.arguments, request), request)
         except UnfitError as unfit:
             result = CallError("unparsable", str(unfit), may_retry=True)
         return self._completed(result, reply, reply.text, worst, reply.arguments)
@@ -226,7 +258,7 @@ def _digest(text: str) -> str:
 
 def _wait_for_retry(error: CallError, until: float) -> bool:
     """Wait until a retry is allowed. Returns False, without waiting, if there is no time for one."""
-    if error.outcome == "unparsable":
+    if error.outcome == "unparsable" or error.is_cut_off:
         return True
     wait_s = error.retry_after_s or WAIT_S
     if until - time.monotonic() - wait_s < MIN_CALL_S:

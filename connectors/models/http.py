@@ -17,7 +17,7 @@ import msgspec
 
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.provider import MAX_BODY_BYTES
-from quorum.connectors.models.refusals import connection_lost, no_connection, refusal, timed_out, unreadable
+from quorum.connectors.models.refusals import connection_lost, no_connection, refusal_in, timed_out, unreadable
 
 CONNECT_S = 5.0
 """Time limit for connecting, in seconds. A reachable provider accepts a connection sooner."""
@@ -30,6 +30,13 @@ _PLAIN_HEADER = re.compile(
     r"host|accept|accept-encoding|connection|user-agent|content-type|content-length|anthropic-version|x-stainless-.*"
 )
 Body = TypeVar("Body")
+
+
+class _Envelope(msgspec.Struct, frozen=True):
+    error: Any = None
+
+
+_envelope = msgspec.json.Decoder(_Envelope).decode
 
 
 def http_client(sdk: ModuleType, address: Address) -> Any:  # noqa: ANN401 - the SDKs' own kind
@@ -71,10 +78,7 @@ def exchange(
         with send(**request, timeout=timeout) as response:
             body = _read(response.iter_bytes(), until)
     except sdk.APIStatusError as error:
-        details = error.body if isinstance(error.body, dict) else {}
-        details = details.get("error", details) if isinstance(details.get("error", details), dict) else {}
-        code = details.get("code") or details.get("type")
-        raise refusal(error.status_code, code, details.get("message"), error.response.headers, secret) from None
+        raise refusal_in(error.body, error.status_code, error.response.headers, secret) from None
     except Exception as error:
         kinds = {cls.__name__ for each in (error, error.__cause__) for cls in type(each).__mro__}
         if not kinds & _FAILURES:
@@ -85,6 +89,8 @@ def exchange(
     if body is None:
         raise timed_out(within_s) if time.monotonic() >= until else unreadable()
     try:
+        if _envelope(body).error:
+            raise refusal_in(msgspec.json.decode(body), response.status_code, response.headers, secret)
         return decode(body)
     except _UNREADABLE:
         raise unreadable() from None

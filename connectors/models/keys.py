@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -13,6 +14,7 @@ from quorum.schemas.errors import BookError
 NO_KEY = "none"
 """Sent to addresses that need no key, because the SDKs require one."""
 _PROVIDER_URLS = {"openai": "https://api.openai.com/v1", "anthropic": "https://api.anthropic.com"}
+_VERSIONED = re.compile(r"(.+)\?api-version=([0-9]{4}-[0-9]{2}-[0-9]{2}(?:-preview)?|preview|latest|v1)")
 
 
 class Address(NamedTuple):
@@ -22,6 +24,8 @@ class Address(NamedTuple):
     key: str
     is_own: bool
     """Whether the address is the provider's own."""
+    api_version: str = ""
+    """Version that Azure expects in the query of every request."""
 
     @property
     def secret(self) -> str:
@@ -36,9 +40,11 @@ def address_of(settings: ModelSettings, environment: Mapping[str, str] = os.envi
     bound to another host.
     """
     provider_url = _PROVIDER_URLS[settings.kind]
-    url = checked_address(settings.endpoint) or provider_url
+    versioned = _VERSIONED.fullmatch(settings.endpoint) if settings.kind == "openai" else None
+    endpoint, api_version = versioned.groups() if versioned else (settings.endpoint, "")
+    url = checked_address(endpoint).removesuffix("/chat/completions") or provider_url
     key = key_for(url, settings.api_key_env, environment)
-    return Address(url, key or NO_KEY, is_own=origin_of(url) == origin_of(provider_url))
+    return Address(url, key or NO_KEY, is_own=origin_of(url) == origin_of(provider_url), api_version=api_version)
 
 
 def checked_address(endpoint: str) -> str:
@@ -46,7 +52,9 @@ def checked_address(endpoint: str) -> str:
     it is not an address.
     """
     if any(mark in endpoint for mark in "@?#"):
-        raise BookError("the endpoint must not contain a user, password or query: write https://HOST/PATH")
+        raise BookError(
+            "the endpoint must not contain a user, password or query (except Azure's api-version): write https://HOST/PATH"
+        )
     if endpoint:
         origin_of(endpoint)
     return endpoint

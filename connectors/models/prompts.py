@@ -179,5 +179,6 @@ def _quoted(texts: Sequence[TextPart], shown: Sequence[str], now: int) -> str:
             "age": f"{_age(part.observed_at, now)} old",
             "score": f"score by a word list {_FORMATS['score'](part.sentiment, now)}",
         }
-        lines += [f"{number}. {', '.join(labels[each] for each in shown)}".rstrip(), f"> {line}"]
+        about = [f"filed under {quoted(part.about, SOURCE_CHARS)}, not under this instrument"] if part.about else []
+        lines += [f"{number}. {', '.join([*(labels[each] for each in shown), *about])}".rstrip(), f"> {line}"]
     return "\n".join(lines) or "None."

@@ -6,10 +6,12 @@ it.
 
 from __future__ import annotations
 
+import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from quorum.connectors.models.provider import UNKNOWN, CallError, Outcome, error_code_of, quotable
+from quorum.connectors.retries import retry_delay_s
 
 _NOT_MODIFIED, _BAD, _NO_KEY, _FORBIDDEN, _MISSING, _TIMEOUT, _TOO_LARGE, _UNFIT = (
     304,
@@ -21,7 +23,16 @@ _NOT_MODIFIED, _BAD, _NO_KEY, _FORBIDDEN, _MISSING, _TIMEOUT, _TOO_LARGE, _UNFIT
     413,
     422,
 )
-_MODEL_FAILED, _LIMITED, _BROKEN, _GATEWAY_TIMEOUT = 424, 429, 500, 504
+_NOT_SUCCESS, _NO_CREDIT, _MODEL_FAILED, _LIMITED = 300, 402, 424, 429
+_BROKEN, _BAD_GATEWAY, _GATEWAY_TIMEOUT = 500, 502, 504
+_COMPLAINING = (_BAD, _UNFIT, _BROKEN)
+"""Statuses with which servers refuse a field of a request. llama.cpp sends 500 if a chat template does."""
+_COMPLAINT_CHARS = 2_000
+_BAD_OUTPUT = "json_validate_failed"
+"""Groq's code for a reply that does not fit the schema, sent as a bad request."""
+_RATE_LIMIT = re.compile(r"rate.?limit|too many requests|resource.exhausted", re.IGNORECASE)
+_MESSAGE_FIELDS = ("message", "detail", "loc", "msg", "param", "metadata", "raw")
+_MAX_DEPTH = 6
 _SPENT_FOR_GOOD = "insufficient_quota"
 """OpenAI's code for an account without credit, sent as a rate limit."""
 _FILTERED = ("content_filter", "content_policy_violation")
@@ -29,6 +40,7 @@ _QUOTED = (_BAD, _MISSING, _TOO_LARGE, _UNFIT)
 """Statuses whose messages help to correct a book. The message about a rejected key may quote the key."""
 _WORDS = {
     _NO_KEY: "the key is not accepted",
+    _NO_CREDIT: "the account has no credit",
     _FORBIDDEN: "the key may not use this model, or has expired",
     _MISSING: "there is no such model or address",
     _TIMEOUT: "the provider gave up on the model",
@@ -51,6 +63,7 @@ def refusal(
     detail = f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}"
     outcome = _outcome(status, error_code)
     unknown = outcome == "timeout" or status == _MODEL_FAILED
+    is_about_request = status in _COMPLAINING and outcome != "refused" and error_code != _BAD_OUTPUT
     return CallError(
         outcome,
         detail,
@@ -58,7 +71,33 @@ def refusal(
         retry_after_s=_asked_wait_s(headers or {}),
         prompt_tokens=UNKNOWN if unknown else 0,
         reply_tokens=UNKNOWN if unknown else 0,
+        complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_about_request else "",
     )
+
+
+def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = None, secret: str = "") -> CallError:
+    """Return the CallError for the body of an error, in any of the shapes that servers give it.
+
+    Gateways send errors with HTTP 200. The status is then the one in the body, or else that of a bad gateway.
+    """
+    error = body[0] if isinstance(body, list) and body else body
+    error = error.get("error") or error if isinstance(error, dict) else error
+    fields = error if isinstance(error, dict) else {}
+    message = " ".join(_messages(error))
+    if status < _NOT_SUCCESS:
+        named = [str(fields.get(name)) for name in ("code", "status", "status_code")]
+        implied = _LIMITED if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else _BAD_GATEWAY
+        status = next((int(each) for each in named if re.fullmatch("[45][0-9][0-9]", each)), implied)
+    return refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
+
+
+def _messages(error: object, depth: int = 0) -> Iterator[str]:
+    """Yield the texts of an error that say what is wrong, and not those that repeat the request or the reply."""
+    if isinstance(error, str):
+        yield error
+    elif depth < _MAX_DEPTH and isinstance(error, dict | list):
+        for inner in map(error.get, _MESSAGE_FIELDS) if isinstance(error, dict) else error:
+            yield from _messages(inner, depth + 1)
 
 
 def _outcome(status: int, error_code: str) -> Outcome:
@@ -70,8 +109,6 @@ def _outcome(status: int, error_code: str) -> Outcome:
 
 
 def _asked_wait_s(headers: Mapping[str, str]) -> float:
-    from quorum.connectors.feeds.http import retry_delay_s  # noqa: PLC0415 - loads an HTTP client that few calls need
-
     retry_headers = {name.title(): value for name, value in headers.items() if name.lower() == "retry-after"}
     return retry_delay_s(retry_headers, time.time_ns())
 
@@ -92,5 +129,7 @@ def connection_lost() -> CallError:
 
 
 def unreadable() -> CallError:
-    """Return the error of a successful response with an unexpected body. The model may have run."""
-    return CallError("unparsable", "the body of the answer is not what this kind of service sends")
+    """Return the error of a successful response with an unexpected body, such as a proxy's page. The model may have
+    run, but this is not its answer.
+    """
+    return CallError("unavailable", "the body of the answer is not what this kind of service sends")

@@ -20,12 +20,12 @@ from quorum.connectors.models.budget import CappedBudget
 from quorum.experiments.matrix.store import Store
 from quorum.replay.cassette.ask import InterruptedRecordingError
 from quorum.replay.cassette.files import read_entries
-from quorum.replay.cassette.find import Span, asked_outside, record_span, unanswered
+from quorum.replay.cassette.find import MOSTLY, Span, asked_outside, record_span, unanswered, unusable
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Reached
 from quorum.replay.sweep import archive_settings, question_settings
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.budget import BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted
 
@@ -89,4 +89,4 @@ class Asker:
             asked = record_span(
                 book, span, self.cassette, RecordedVerdicts(), lambda _: None, show, stopping, run=self._run, ends=False
             )
-        return "; ".join(unanswered(asked))
+        return "; ".join(unanswered(asked) + unusable(asked, MOSTLY))

@@ -1,7 +1,8 @@
 """Asks models before a replay runs: all questions without a recorded answer, in parallel and within the budget.
 
 Each thread writes an answer before it starts its next call, so an interrupted recording loses no answer that was paid
-for. A question that exceeded the budget, or whose model was unreachable, stays unanswered: a later run asks it again.
+for. A question that exceeded the budget, timed out or did not reach its model stays unanswered: a later run asks it
+again.
 """
 
 from __future__ import annotations
@@ -26,8 +27,9 @@ from quorum.connectors.models.prices import price_of, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import Failure, Voter
 from quorum.replay.cassette.files import CassetteWriter, RunMark, read_entries
-from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_of
-from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
+from quorum.replay.cassette.gateway import Asked, answered, failed, in_words, parameters_of
+from quorum.replay.cassette.queue import ModelQueue
+from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
@@ -45,12 +47,13 @@ from quorum.schemas.events.verdicts import (
 Call = ModelCallStarted | ModelCallEnded
 ModelClients = Callable[[Book, Budget, Callable[[Call], None], Callable[[], int]], Mapping[str, Voter]]
 """Builds the clients of a book's outside models."""
-UNRECORDED = frozenset({"over_budget", "unavailable", "not_recorded"})
-"""Failures that are no answer of the model. They are not recorded, and a later run asks again."""
-MAX_UNAVAILABLE = 20
-"""Number of consecutive questions with an unreachable model after which the recording stops."""
+MAX_FAILURES = 20
+"""Number of consecutive questions without a vote of one model after which the recording stops."""
+_REMEDIES = {
+    "timeout": "raise analysts.deadline_s",
+    "unavailable": "run the command again once it responds",
+}
 SHOWN_EVERY_S = 0.1
-SECONDS_PER_MIN = 60.0
 log = getLogger("quorum.recording")
 
 
@@ -58,6 +61,12 @@ class InterruptedRecordingError(QuorumError):
     """The user pressed Ctrl-C while models were asked. Recorded answers are kept."""
 
     exit_code = 130
+
+
+class FailingModelError(QuorumError):
+    """A model has failed so often in a row that asking on would waste time and money."""
+
+    exit_code = 1
 
 
 def interrupted(answers: int, cassette: Path) -> InterruptedRecordingError:
@@ -87,7 +96,7 @@ class Recording:
         self._budget = CappedBudget(book.budget, self.alerts.append)
         self._worst: dict[str, Decimal] = {}
         self._costs_lock = threading.Lock()
-        self._queues: dict[str, _Queue] = {}
+        self._queues: dict[str, ModelQueue] = {}
         self._cassette = CassetteWriter(root, run)
         try:
             self.asked = Asked(RecordedVerdicts())
@@ -103,7 +112,7 @@ class Recording:
         calls: list[Call] = []
         own_calls: set[str] = set()
         for place, of_run, what in read_entries(root):
-            if isinstance(what, VerdictGiven | VerdictFailed):
+            if isinstance(what, VerdictGiven | VerdictFailed) and is_answer(what):
                 self.asked.recorded.add(place, what)
             elif isinstance(what, ModelCallStarted | ModelCallEnded):
                 calls.append(what)
@@ -134,7 +143,7 @@ class Recording:
         """Ask all models in parallel, each within its limits, until every question is answered or exceeds the budget.
 
         Once `stopping` is set, calls in progress are completed and no new ones are made. Raises QuorumError if a model
-        cannot be reached or the cassette cannot be written. Recorded answers are kept.
+        keeps failing or the cassette cannot be written. Recorded answers are kept.
         """
         round_ = _Round(self, list(requests), stopping)
         round_.run(show)
@@ -169,7 +178,7 @@ class Recording:
             )
         if not verdict.parameters_sha256:
             verdict = replace(verdict, parameters_sha256=self._parameters[request.model])
-        if not _is_unrecorded(verdict):
+        if is_answer(verdict):
             self._cassette.append(verdict)
         return verdict
 
@@ -178,27 +187,27 @@ class Recording:
         if not self._book.models[request.model].is_hosted:  # hosted calls are counted by their events
             self.asked.calls[request.model] += 1
         key = request.model, self._parameters[request.model], request.prompt_sha256
-        if isinstance(verdict, VerdictFailed) and verdict.reason in UNRECORDED:
+        if isinstance(verdict, VerdictFailed) and not is_answer(verdict):
             self.asked.failed[key] = Failure(reason=verdict.reason, detail=verdict.detail)
         else:
             self.asked.failed.pop(key, None)
             self.asked.recorded.add(f"the answer to {request.id}", verdict)
             self.asked.requests.add(request.id)
+            self.asked.unusable += isinstance(verdict, VerdictFailed)
 
     def worst_of(self, request: VerdictRequested) -> Decimal:
         """Return the maximum cost of one call for a question."""
         read = sent_bytes(render(request))
-        return worst_cost(self._prices[request.model], read, self._book.models[request.model].max_reply_tokens)
+        return worst_cost(self._prices[request.model], read, self._book.models[request.model].most_reply_tokens)
 
     def paid(self) -> Decimal:
         """Return the cost of this process's calls so far, with open calls at their worst case."""
         with self._costs_lock:
             return sum(self.asked.cost_usd.values(), NOTHING)
 
-    def queued(self, model: str, requests: Iterable[VerdictRequested]) -> _Queue:
+    def queued(self, model: str, requests: Iterable[VerdictRequested]) -> ModelQueue:
         """Return a model's queue with these questions. Its pace and its count of failures outlast a round."""
-        settings = self._book.models[model]
-        queue = self._queues.setdefault(model, _Queue(settings.concurrent_calls, settings.max_calls_per_min))
+        queue = self._queues.setdefault(model, ModelQueue(self._book.models[model]))
         queue.left = deque(requests)
         return queue
 
@@ -213,42 +222,6 @@ class Recording:
                 costs[event.model] = costs.get(event.model, NOTHING) + event.worst_cost_usd
             else:
                 costs[event.model] += event.cost_usd - self._worst.pop(event.cause)
-
-
-class _Queue:
-    """Questions to one model, in order of time."""
-
-    def __init__(self, max_concurrent: int, per_min: int | None) -> None:
-        self.left: deque[VerdictRequested] = deque()
-        self._lock = threading.Lock()
-        self.max_concurrent = max_concurrent
-        self._interval_s = 0.0 if per_min is None else SECONDS_PER_MIN / per_min
-        self._next_at = 0.0
-        self.unavailable = 0
-        self.settled = 0
-        self.is_refused = False
-
-    def __len__(self) -> int:
-        return len(self.left)
-
-    def get(self, stopping: threading.Event) -> VerdictRequested | None:
-        """Return the next question when the rate limit allows it, or None if none is left or the budget is exceeded."""
-        with self._lock:
-            if not self.left or self.is_refused:
-                return None
-            request = self.left.popleft()
-            now = time.monotonic()
-            at = self._next_at = max(now, self._next_at)
-            self._next_at += self._interval_s
-        if at > now and stopping.wait(at - now):
-            self.put_back(request)
-            return None
-        return request
-
-    def put_back(self, request: VerdictRequested) -> None:
-        """Put back a question that was not asked."""
-        with self._lock:
-            self.left.appendleft(request)
 
 
 class _Round:
@@ -300,7 +273,7 @@ class _Round:
         if self._error is not None:
             raise self._error
 
-    def _manage(self, queue: _Queue) -> None:
+    def _manage(self, queue: ModelQueue) -> None:
         """Ask one model: in parallel while the budget allows it, then one question at a time."""
         while len(queue) and not self._stopping.is_set():
             before, queue.is_refused = queue.settled, False
@@ -316,20 +289,20 @@ class _Round:
                 self._ask_one_by_one(queue)
         self._done.put(None)
 
-    def _work(self, queue: _Queue) -> None:
-        while not self._stopping.is_set() and (request := queue.get(self._stopping)) is not None:
+    def _work(self, queue: ModelQueue) -> None:
+        while (request := queue.get(self._stopping)) is not None:
             verdict = self._ask(queue, request)
-            if verdict is None or _is_over_budget(verdict):
+            if verdict is not None and _is_over_budget(verdict):
                 queue.put_back(request)
                 queue.is_refused = True
-                return
-            queue.settled += 1
-            self._done.put((request, verdict))
+            elif verdict is not None:
+                queue.settled += 1
+                self._done.put((request, verdict))
 
-    def _ask_one_by_one(self, queue: _Queue) -> None:
+    def _ask_one_by_one(self, queue: ModelQueue) -> None:
         """Ask one question at a time until one is within the budget. No other call to this model is in progress."""
         queue.is_refused = False
-        while not self._stopping.is_set() and (request := queue.get(self._stopping)) is not None:
+        while (request := queue.get(self._stopping)) is not None:
             verdict = self._ask(queue, request)
             if verdict is None:
                 return
@@ -338,26 +311,23 @@ class _Round:
                 queue.settled += 1
                 return
 
-    def _ask(self, queue: _Queue, request: VerdictRequested) -> Verdict | None:
-        """Ask a question. Return None if the recording must stop."""
+    def _ask(self, queue: ModelQueue, request: VerdictRequested) -> Verdict | None:
+        """Ask a question. Return None if it will be asked again, or if the recording must stop."""
         try:
             verdict = self._recording.ask_model(request)
         except QuorumError as error:
             self._stop(error)
             return None
-        if isinstance(verdict, VerdictFailed) and verdict.reason == "unavailable":
-            queue.unavailable += 1
-            if queue.unavailable >= MAX_UNAVAILABLE:
-                detail = f" ({verdict.detail})" if verdict.detail else ""
-                self._stop(
-                    QuorumError(
-                        f"model {request.model!r} could not be reached for {queue.unavailable} questions in a row"
-                        f"{detail}; all answers are kept: run the command again once it responds"
-                    )
+        is_final = queue.ended(request, verdict)
+        if isinstance(verdict, VerdictFailed) and queue.failures >= MAX_FAILURES and not _is_over_budget(verdict):
+            remedy = _REMEDIES.get(verdict.reason, "try it with `quorum models test`")
+            self._stop(
+                FailingModelError(
+                    f"model {request.model!r} failed {MAX_FAILURES} times in a row, so the recording has stopped"
+                    f" ({in_words(verdict.reason, verdict.detail)}); all answers are kept: {remedy}"
                 )
-        else:
-            queue.unavailable = 0
-        return verdict
+            )
+        return verdict if is_final else None
 
     def _stop(self, error: QuorumError) -> None:
         self._error = self._error or error
@@ -366,10 +336,6 @@ class _Round:
 
 def _is_over_budget(verdict: Verdict) -> bool:
     return isinstance(verdict, VerdictFailed) and verdict.reason == "over_budget"
-
-
-def _is_unrecorded(verdict: Verdict) -> bool:
-    return isinstance(verdict, VerdictFailed) and verdict.reason in UNRECORDED
 
 
 def _ms_since(began: float) -> int:

@@ -44,6 +44,8 @@ BYTES_A_TOKEN = 4
 """Rough average for English prose and JSON."""
 LIKELY_REPLY_TOKENS = 250
 """Estimated length of an answer if none of the model's answers is recorded."""
+MOSTLY = 0.5
+"""Share of unusable answers above which a comparison of runs says nothing about their model."""
 Ask = Callable[[VerdictRequested], bool]
 """Asks a model and keeps its answer or failure. Returns False if the recording was interrupted."""
 
@@ -91,10 +93,14 @@ def missing(
     stopping: threading.Event,
     ask: Ask | None = None,
 ) -> list[VerdictRequested]:
-    """Return the questions to outside models that have no answer and were not tried, in order of time."""
+    """Return the questions to outside models that have no answer and were not tried, in order of time.
+
+    Sets `asked.coverage`, which is complete if there are none.
+    """
     wants = replace(book, on_unrecorded="ask")
     source = open_archive(span.archive, wants, span.start_ns, span.end_ns)
-    collector = Collector(ReplayGateway(wants, recorded, offline_voters(wants), asked), book.analysts.screen, ask)
+    gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
+    collector = Collector(gateway, book.analysts.screen, ask)
     desk, predictor = Desk(wants, REPLAY), predictor_of(wants)
     if span.warm_from_ns is not None:
         Past(span.archive, wants, span.warm_from_ns, span.start_ns).warm(desk, predictor)
@@ -103,6 +109,7 @@ def missing(
         for _ in engine.run(source.frames(), inputs):
             on_progress(Progress(*source.span, engine.now, engine.seq))
             engine.stop = stopping.is_set()
+    asked.coverage = gateway.coverage
     return list(collector.missing.values())
 
 
@@ -117,7 +124,7 @@ def record(
 ) -> Asked:
     """Ask all questions that a replay of `settings` would leave unanswered, and record the answers in its cassette.
 
-    Questions that `recorded` answers are not asked. Raises QuorumError if a model cannot be reached, ArchiveError if
+    Questions that `recorded` answers are not asked. Raises QuorumError if a model keeps failing, ArchiveError if
     the cassette cannot be used, BookError if a price or a key is missing, and InterruptedRecordingError if `stopping`
     is set meanwhile. Recorded answers are kept in every case.
     """
@@ -222,12 +229,12 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
     form = len(msgspec.json.encode(ANSWER_SCHEMA))
     prompt = sum((size + form) // BYTES_A_TOKEN for size in sizes)
     reply = recorded.mean_reply_tokens(model) or LIKELY_REPLY_TOKENS
-    worst = sum((worst_cost(price, size, settings.max_reply_tokens) for size in sizes), NOTHING)
+    worst = sum((worst_cost(price, size, settings.most_reply_tokens) for size in sizes), NOTHING)
     return Estimate(
         model=model,
         questions=len(sizes),
         prompt_tokens=sum(map(worst_tokens, sizes)),
-        reply_tokens=len(sizes) * settings.max_reply_tokens,
+        reply_tokens=len(sizes) * settings.most_reply_tokens,
         worst_usd=worst,
         worst_retried_usd=2 * worst,
         likely_prompt_tokens=prompt,
@@ -237,8 +244,8 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
 
 
 def check_answered(book: Book, asked: Asked) -> None:
-    """Raise QuorumError, with the number of unanswered questions and the reasons, if there are any."""
-    reasons = unanswered(asked)
+    """Raise QuorumError if questions are unanswered, or if most of a model's answers are unusable."""
+    reasons = unanswered(asked) + unusable(asked, MOSTLY)
     if reasons:
         raise QuorumError(f"book {book.name}: {'; '.join(reasons)}")
 
@@ -255,4 +262,14 @@ def unanswered(asked: Asked) -> list[str]:
         f"{count:,} questions to model {model!r} have no answer: {reason.replace('_', ' ')}"
         f"{f' ({first[model, reason]})' if first[model, reason] else ''}"
         for (model, reason), count in sorted(counts.items())
+    ]
+
+
+def unusable(asked: Asked, above: float = 0.0) -> list[str]:
+    """Describe each model whose share of refusals and invalid answers is above a limit, whenever they were recorded."""
+    return [
+        f"{bad:,} of {count.requests:,} answers of model {model!r} are no vote, and stay in the cassette"
+        f" ({count.first_failure or 'no detail'})"
+        for model, count in asked.coverage.items()
+        if (bad := sum(count.failed.values()) - count.unanswered) > above * count.requests
     ]

@@ -42,6 +42,10 @@ class Coverage(msgspec.Struct, kw_only=True):
     unanswered: int = 0
     over_budget: int = 0
     """Unanswered requests that exceeded the budget."""
+    failed: dict[str, int] = {}
+    """Requests without a vote, by reason: the unanswered ones, and those whose answer was a refusal or invalid."""
+    first_failure: str = ""
+    """Detail of the first failure that has one."""
     calls: int = 0
     """Model calls made for this run. A question may take two calls, and one call may answer several equal questions."""
     cost_usd: Decimal = NOTHING
@@ -58,10 +62,14 @@ class Asked:
         self.recorded = recorded
         self.requests: set[str] = set()
         """Ids of the requests that were answered for this run."""
+        self.unusable = 0
+        """Number of those answers that are no vote."""
         self.failed: dict[Key, Failure] = {}
         """Requests that were not sent, or that failed without a result to keep, by model, parameters and prompt."""
         self.calls: Counter[str] = Counter()
         self.cost_usd: dict[str, Decimal] = {}
+        self.coverage: dict[str, Coverage] = {}
+        """How each model has answered all questions of the recorded span, including those asked earlier."""
 
 
 class ReplayGateway:
@@ -98,6 +106,9 @@ class ReplayGateway:
         for verdict, source in verdicts:
             count = self._count(verdict.model)
             count.requests += 1
+            if type(verdict) is VerdictFailed:
+                count.failed[verdict.reason] = count.failed.get(verdict.reason, 0) + 1
+                count.first_failure = count.first_failure or verdict.detail
             if source == "asked":
                 count.asked += 1
             elif source == "recorded":
@@ -181,6 +192,11 @@ class ReplayGateway:
         return BookError(
             f"book {self._book.name}: analysts.models names {model!r}, which is not under models ({known}); add it"
         )
+
+
+def in_words(reason: str, detail: str = "") -> str:
+    """Describe a failure."""
+    return f"{reason.replace('_', ' ')}{f': {detail}' if detail else ''}"
 
 
 def parameters_of(book: Book) -> dict[str, str]:

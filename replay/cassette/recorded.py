@@ -154,10 +154,15 @@ def _content(verdict: Verdict) -> Verdict:
 
 
 def verdicts_of(entries: Iterable[tuple[str, Event]]) -> Iterator[tuple[str, Verdict]]:
-    """Yield the verdicts among pairs of position and event."""
+    """Yield the models' answers among a cassette's pairs of position and event."""
     for place, event in entries:
-        if isinstance(event, VerdictGiven | VerdictFailed):
+        if isinstance(event, VerdictGiven | VerdictFailed) and is_answer(event):
             yield place, event
+
+
+def is_answer(verdict: Verdict) -> bool:
+    """Return whether a verdict is what the model said. Only such a verdict belongs in a cassette."""
+    return isinstance(verdict, VerdictGiven) or verdict.reason in ("refused", "unparsable")
 
 
 def _of_journal(path: Path) -> Iterator[tuple[str, Verdict]]:

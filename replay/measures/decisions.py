@@ -136,6 +136,8 @@ class QuestionRecord(msgspec.Struct, kw_only=True):
     """Questions that ended in a consensus, by action."""
     fallbacks: int = 0
     """Consensuses that the fallback model decided by itself."""
+    backed: dict[str, int] = {}
+    """How many of the consensuses to buy or sell each model had voted for when they were reached."""
     none: dict[str, int] = {}
     """Questions that ended without a consensus, by reason."""
     silent: dict[str, dict[str, int]] = {}
@@ -239,8 +241,7 @@ def read_signals(run: RunDir) -> Signals:
                 _count(texts.flagged, signal.reason)
                 _append_limited(rejected_texts, signal)
             case ConsensusReached():
-                _count(questions.consensus, signal.action)
-                questions.fallbacks += signal.fallback
+                _count_consensus(questions, signal)
             case ConsensusFailed():
                 _count(questions.none, signal.reason)
                 _count_silent(questions.silent, signal.votes)
@@ -249,6 +250,14 @@ def read_signals(run: RunDir) -> Signals:
                 for model in signal.spared:
                     _count(questions.calls_saved, model)
     return Signals(texts, questions, rejected_texts)
+
+
+def _count_consensus(questions: QuestionRecord, signal: ConsensusReached) -> None:
+    _count(questions.consensus, signal.action)
+    questions.fallbacks += signal.fallback
+    for vote in signal.votes:
+        if vote.action == signal.action != "HOLD":
+            _count(questions.backed, vote.model)
 
 
 def _count_silent(silent: dict[str, dict[str, int]], votes: tuple[Vote, ...]) -> None:

@@ -30,6 +30,7 @@ from quorum.replay.measures.marks import Marks, Priced, curve_of, marks_of, mark
 from quorum.replay.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.replay.measures.standstill import Stop, TradingWatch
 from quorum.replay.measures.trades import Adjustment, Fill, Ledger, iso, parse_iso, read_bookings
+from quorum.replay.report.deciders import decided_by, of_failures
 from quorum.replay.rundir import Prices, RunDir
 from quorum.replay.trials import Trial, trial_of
 from quorum.schemas.base import NS_PER_DAY
@@ -67,6 +68,8 @@ class Ended(msgspec.Struct, kw_only=True):
     """Empty if no log was kept."""
     start_equity: float
     end_equity: float
+    decided_by: str = ""
+    """Who made the decisions, in one sentence; empty if the book asks no models."""
     caveats: tuple[str, ...] = ()
     """What to know before quoting a figure: why trading stopped or never began, what the account owes."""
     stopped: Stop | None = None
@@ -163,10 +166,12 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
         log_sha256=str(facts.pop("log_sha256", "")),
         start_equity=float(marks.equity[0]),
         end_equity=float(marks.equity[-1]),
+        decided_by=decided_by(book, questions),
         caveats=(
             *debt_caveats(marks, book.currency, has_margin=book.has_derivatives),
             *of_trading(book, watch, orders, questions, (start, end)),
             *unmodeled(book, watch, prices, cast("Noted", facts.get("unmodeled", {}))).values(),
+            *of_failures(book, questions, models, facts),
             *cold_start(book, start, facts),
             *of_lake(facts),
         ),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from decimal import Decimal
-from typing import Annotated, Literal, get_args
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
@@ -16,7 +16,6 @@ from msgspec import Meta
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.breakers import BreakerSettings
-from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.execution import ExecutionSettings, Fees
 from quorum.schemas.book.exits import ExitSettings
@@ -26,9 +25,7 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.book.settings import (
     MANY,
-    Amount,
     AverageRanges,
-    Calls,
     Capital,
     Chars,
     Costs,
@@ -50,13 +47,12 @@ from quorum.schemas.book.settings import (
     Seconds,
     Section,
     Share,
-    Temperature,
     Texts,
-    Tokens,
     Weight,
     within,
 )
-from quorum.schemas.book.weights import Weights
+from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.book.voters import ModelSettings as ModelSettings  # noqa: PLC0414 # part of a book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME
@@ -93,7 +89,7 @@ class TextSettings(Section, frozen=True, kw_only=True):
     """Which texts the book uses, and which of them models may see."""
 
     keys: Names = ()
-    """Text keys (`BTC`) to use; empty uses all."""
+    """Text keys (`BTC`) to use; empty uses all. A text whose key is no instrument is shown to all, labelled."""
     sources: Names = ()
     """Allowed authors and publishers; empty allows all."""
     max_age_s: Seconds = 3600
@@ -173,7 +169,7 @@ class ConsensusSettings(Section, frozen=True, kw_only=True):
 
     agree: Count = 2
     fallback: str = ""
-    """Model whose vote decides if too few models take a side in time. If empty, there is then no signal."""
+    """Model that decides alone if others fail or are late, so that too few vote. It never replaces an abstention."""
     min_confidence: Share = 0.0
     """A verdict with less confidence counts as HOLD."""
     weights: Literal["equal", "accuracy"] = "equal"
@@ -232,65 +228,6 @@ class VenueSettings(Section, frozen=True, kw_only=True):
         """Return the settings with the fees of an instrument's venue."""
         fees = self.fees.get(venue_of(instrument))
         return msgspec.structs.replace(self, **msgspec.structs.asdict(fees)) if fees else self
-
-
-Provider = Literal["bedrock", "openai", "anthropic"]
-HOSTED: tuple[Provider, ...] = get_args(Provider)
-"""Providers of models that are called over a network and cost money."""
-
-
-class ModelSettings(Section, frozen=True, kw_only=True):
-    """A voter: a built-in offline one, a Python function, a local language model, or a model that a provider runs.
-
-    API keys are read only from the environment, which also defines the host that each may be sent to
-    (`connectors.keys`).
-    """
-
-    kind: Literal["vader", "textblob", "trend", "finance", "letters", "python", "local", Provider]
-    latency_ms: Delay = 200
-    """Simulated latency of an offline voter in a replay. Recorded answers keep their own latency."""
-    model_id: str = ""
-    """The provider's name for the model."""
-    temperature: Temperature | None = None
-    """Sent only if set, because many models do not accept it. 0 gives the most repeatable answers."""
-    max_reply_tokens: Tokens = 1024
-    guardrail: str = ""
-    """Id of the Bedrock guardrail for every call. Needs `guardrail_version`."""
-    guardrail_version: str = ""
-    region: str = ""
-    endpoint: str = ""
-    """Address to use instead of the provider's own endpoint."""
-    api_key_env: str = ""
-    """Environment variable that contains the API key. It must be bound to the host; empty uses the first that is."""
-    usd_per_million_prompt_tokens: Amount | None = None
-    """Replaces the price in the built-in table, as does the next setting."""
-    usd_per_million_reply_tokens: Amount | None = None
-    max_concurrent: Calls = 16
-    max_calls_per_min: Count | None = None
-    code: Code | None = None
-    """For kind `python`: the file that defines `vote(question)`."""
-    weights: Weights | None = None
-    """For kind `local`: the model's GGUF file."""
-
-    @property
-    def file(self) -> Code | Weights | None:
-        """The file of a model that runs in a process on this machine."""
-        return self.code or self.weights
-
-    @property
-    def is_hosted(self) -> bool:
-        """Return whether the model is called over a network."""
-        return self.kind in HOSTED
-
-    @property
-    def is_outside(self) -> bool:
-        """Return whether the model's answers must be recorded, because asking again may give others."""
-        return self.is_hosted or self.kind in ("python", "local")
-
-    @property
-    def concurrent_calls(self) -> int:
-        """Number of questions that an outside model is asked at once."""
-        return self.max_concurrent if self.is_hosted else 1
 
 
 class Book(Section, frozen=True, kw_only=True):

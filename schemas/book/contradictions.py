@@ -10,6 +10,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
+from quorum.schemas.book.voters import ModelSettings, reserved_fields
 from quorum.schemas.currencies import DOLLARS, currency_of
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
@@ -264,6 +265,16 @@ def _file_contradictions(book: Book) -> Iterator[tuple[str, str]]:
                 yield f"models.{name}.{field}", f"applies only to a model of kind {kind}"
 
 
+def _request_contradictions(name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
+    for field in ("reasoning_effort", "seed"):
+        if getattr(model, field) is not None and model.kind != "openai":
+            yield f"models.{name}.{field}", "applies only to a model of kind openai"
+    if model.extra_body and not model.is_hosted:
+        yield f"models.{name}.extra_body", "applies only to a hosted model"
+    for field in reserved_fields(model.extra_body):
+        yield f"models.{name}.extra_body", f"{field!r} is set by Quorum or has a setting of its own; remove it"
+
+
 def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if VOTE_NAME in book.models:
         yield f"models.{VOTE_NAME}", "is reserved for the combined vote; give the model another name"
@@ -274,6 +285,7 @@ def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield f"models.{name}.guardrail", "only Bedrock has guardrails"
         if bool(model.guardrail) != bool(model.guardrail_version):
             yield f"models.{name}.guardrail_version", "a guardrail needs an id and a version"
+        yield from _request_contradictions(name, model)
     for name in book.budget.models:
         if name not in book.models:
             yield f"budget.models.{name}", "no such model is in `models`"

@@ -7,6 +7,7 @@ import msgspec
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.instrument import implied_by
+from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.errors import BookError
 from quorum.schemas.values import record_test
 
@@ -35,7 +36,7 @@ def parse_book(data: object, *, is_stored: bool = False) -> Book:
     for path, value in () if is_stored else FILE_DEFAULTS.items():
         data = _with_default(data, path, value)
     try:
-        book = msgspec.convert(_completed(data), Book)
+        book = msgspec.convert(_completed(data if is_stored else _with_reply_limits(data)), Book)
     except msgspec.ValidationError as error:
         message = str(error).replace(" - at `key` in `", ", at a name in `").replace(" - at `", ", at `")
         raise BookError(message.replace("`$.", "`")) from None
@@ -65,6 +66,15 @@ def _completed(data: object) -> object:
     if isinstance(instruments := data.get("instruments"), list):
         data = data | {"instruments": [_with_kind(each) for each in instruments]}
     return data | {"strategy": strategy}
+
+
+def _with_reply_limits(data: object) -> object:
+    """Return a book's file with an automatic `max_reply_tokens` for each hosted model that sets none."""
+    if isinstance(data, dict) and isinstance(models := data.get("models"), dict):
+        for name, model in models.items():
+            if isinstance(model, dict) and model.get("kind") in HOSTED:
+                data = data | {"models": data["models"] | {name: {"max_reply_tokens": None} | model}}
+    return data
 
 
 def _with_kind(instrument: object) -> object:

@@ -128,7 +128,7 @@ class ConsensusReached(Event, frozen=True, kw_only=True):
     of: Count
     votes: Annotated[tuple[Vote, ...], FEW]
     fallback: bool = False
-    """True if only the fallback model answered in time."""
+    """True if the fallback model decided alone, because others failed or were late."""
     size_hint: Share | None = None
     stop_price: Price | None = None
     target_price: Price | None = None

@@ -87,6 +87,8 @@ class TextPart(Record, frozen=True, kw_only=True, tag_field="part", tag="text"):
     text: Text
     sentiment: Score
     """Lexicon score of the text, -1 to 1."""
+    about: Label = ""
+    """The key that the text was filed under, unless that is the question's instrument or `market`."""
 
 
 PromptPart = InstructionPart | PricePart | TextPart
@@ -176,7 +178,8 @@ class ModelCallStarted(Event, frozen=True, kw_only=True):
     model_id: Name
     """The provider's name for the model."""
     attempt: PositiveInt
-    """1, or 2 for the only retry: after an invalid answer, or after a failed call that is safe to repeat."""
+    """Number of the call for its question. There is one retry, after an invalid answer or a failed call that is safe to
+    repeat, and another call after each refusal that shows what the server accepts."""
     prompt_sha256: Name
     parameters_sha256: Name
     sent_sha256: Name

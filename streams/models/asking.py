@@ -18,7 +18,7 @@ from typing import Literal
 
 from quorum.connectors.voters import Voter
 from quorum.replay.cassette.gateway import answered, failed
-from quorum.replay.cassette.recorded import Verdict
+from quorum.replay.cassette.recorded import Verdict, is_answer
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError, RefusedError
@@ -121,7 +121,7 @@ class Asking:
             model.running.remove(request.id)
             del self._open[request.id]
             self._ready.append(verdict)
-            self._update_circuit(model, request, worked)
+            self._update_circuits(model, request, worked, _is_vote(verdict))
         else:
             model.hanging -= 1
 
@@ -135,14 +135,21 @@ class Asking:
             if request.id in model.running:
                 model.running.remove(request.id)
                 model.hanging += 1
-                self._update_circuit(model, request, worked=False)
+                self._update_circuits(model, request, worked=False, is_vote=None)
                 self._fail(request, "timeout", "")
             else:
                 self._fail(request, "timeout", "its turn did not come")
 
-    def _update_circuit(self, model: _Model, request: VerdictRequested, worked: bool | None) -> None:  # noqa: FBT001
-        if model.terms.circuit is not None:
-            model.terms.circuit.ended(request.id, worked, self._clock())
+    def _update_circuits(
+        self,
+        model: _Model,
+        request: VerdictRequested,
+        worked: bool | None,  # noqa: FBT001
+        is_vote: bool | None,  # noqa: FBT001
+    ) -> None:
+        for circuit, result in ((model.terms.circuit, worked), (model.terms.answers, is_vote)):
+            if circuit is not None:
+                circuit.ended(request.id, result, self._clock())
 
     def _fail(self, request: VerdictRequested, reason: Literal["timeout", "unavailable"], detail: str) -> None:
         self._ready.append(failed(request, reason, latency_ms(request, self._clock()), detail))
@@ -165,8 +172,8 @@ class Asking:
     def _begin(self, model: _Model, request: VerdictRequested, now: int) -> None:
         if model.terms.rate is not None:
             model.terms.rate.record_call(now)
-        if model.terms.circuit is not None:
-            model.terms.circuit.began(request.id, now)
+        for circuit in model.terms.circuits:
+            circuit.began(request.id, now)
         model.running.add(request.id)
         threading.Thread(target=self._call, args=(model.voter, request), daemon=True).start()
 
@@ -193,15 +200,21 @@ class Asking:
 
 def _worked(verdict: Verdict) -> bool | None:
     """Return whether a verdict shows that its provider works; None if it shows neither."""
-    if not isinstance(verdict, VerdictFailed) or verdict.reason in {"unparsable", "refused"}:
+    if not isinstance(verdict, VerdictFailed) or is_answer(verdict):
         return True
     return False if verdict.reason in {"timeout", "unavailable"} else None
 
 
+def _is_vote(verdict: Verdict) -> bool | None:
+    """Return whether the model's answer is a vote; None if it gave no answer."""
+    return not isinstance(verdict, VerdictFailed) if is_answer(verdict) else None
+
+
 def _refusal(terms: Terms, request: VerdictRequested, now: int) -> str:
     """Return why a request cannot be sent before its deadline, or an empty string if it can."""
-    if terms.circuit is not None and not terms.circuit.admits(now):
-        return f"circuit open: {terms.circuit.reason} at {terms.circuit.endpoint}"
+    for circuit in terms.circuits:
+        if not circuit.admits(now):
+            return f"circuit open: {circuit.reason} at {circuit.endpoint}"
     if terms.rate is not None and terms.rate.free_at() >= request.deadline_at:
         return f"over {terms.rate.calls_per_min} calls a minute until after its deadline"
     return ""

@@ -111,10 +111,10 @@ class Gateway:
         self._accounts = Accounts(kafka, live, outside, self._alerts.put, clock)
         self._recall = Recall(live)
         self._terms = terms_of(live)
-        self._circuits = {terms.circuit: set[str]() for terms in self._terms.values() if terms.circuit is not None}
+        self._circuits = {circuit: set[str]() for terms in self._terms.values() for circuit in terms.circuits}
         for (book, _), terms in self._terms.items():
-            if terms.circuit is not None:
-                self._circuits[terms.circuit].add(book)
+            for circuit in terms.circuits:
+                self._circuits[circuit].add(book)
         free = {(book.name, model): voter for book in live for model, voter in voters(book).items()}
         self._asking = Asking(free | self._accounts.voters, clock, self._terms)
         self._assigned: set[int] = set()

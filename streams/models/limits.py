@@ -22,6 +22,8 @@ FAILED_SHARE, MIN_CALLS = 0.5, 20
 WINDOW_NS = NS_PER_MIN
 OPEN_NS = 30 * NS_PER_S
 """How long an open circuit blocks every call before it allows a trial call."""
+UNUSABLE_IN_A_ROW, UNUSABLE_OPEN_NS = 20, 60 * NS_PER_MIN
+"""Number of consecutive refusals and invalid answers that pause one model, and for how long: each was paid for."""
 
 
 class Rate:
@@ -48,6 +50,8 @@ class Circuit:
     trial call, whose result closes or reopens it. Calls that were under way when it opened are ignored.
     """
 
+    open_ns = OPEN_NS
+
     def __init__(self, endpoint: str) -> None:
         """Start closed."""
         self.endpoint = endpoint
@@ -62,7 +66,7 @@ class Circuit:
         """Return the state at `now`."""
         if not self._opened_at:
             return "closed"
-        return "open" if now < self._opened_at + OPEN_NS else "half_open"
+        return "open" if now < self._opened_at + self.open_ns else "half_open"
 
     def admits(self, now: int) -> bool:
         """Return whether a call may be made."""
@@ -105,12 +109,29 @@ class Circuit:
         self._results.clear()
 
 
+class AnswerCircuit(Circuit):
+    """A circuit breaker for one model whose provider works, but whose answers are no votes."""
+
+    open_ns = UNUSABLE_OPEN_NS
+
+    def _count(self, now: int, worked: bool) -> None:  # noqa: FBT001
+        self._consecutive_failures = 0 if worked else self._consecutive_failures + 1
+        if self._consecutive_failures >= UNUSABLE_IN_A_ROW:
+            self._open(now, f"{self._consecutive_failures} answers in a row were refusals or invalid")
+
+
 class Terms(NamedTuple):
     """Limits on calls to one model."""
 
     max_concurrent: int = CONCURRENT_CALLS
     rate: Rate | None = None
     circuit: Circuit | None = None
+    answers: AnswerCircuit | None = None
+
+    @property
+    def circuits(self) -> list[Circuit]:
+        """The circuits that must all admit a call."""
+        return [each for each in (self.circuit, self.answers) if each is not None]
 
     def may_call(self, now: int) -> bool:
         """Return whether the rate allows a call."""
@@ -135,6 +156,7 @@ def terms_of(books: list[Book]) -> dict[tuple[str, str], Terms]:
             model.concurrent_calls,
             None if model.max_calls_per_min is None else Rate(model.max_calls_per_min),
             circuits[endpoint_of(model)],
+            AnswerCircuit("/".join(name)) if model.is_hosted else None,
         )
         for name, model in outside.items()
     }

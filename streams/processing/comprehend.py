@@ -23,7 +23,7 @@ from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost
 from quorum.connectors.models.provider import CallError
 from quorum.connectors.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.budget import BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.texts import SentimentMeasured
 from quorum.schemas.events.verdicts import NOTHING

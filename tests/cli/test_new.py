@@ -85,6 +85,26 @@ def test_a_new_book_trades_on_an_archive_without_texts(
     assert book.periods_per_year == (252 if closed_on else 365)
 
 
+@pytest.mark.parametrize("has_archive", [True, False])
+def test_on_prices_alone_a_new_book_trades_and_says_who_decides(has_archive: bool, tmp_path: Path) -> None:
+    folder = archive(tmp_path / "a", bars=moving(2000))
+    assert quorum("new", tmp_path / "b.yaml", "--archive", folder if has_archive else "", "--instrument", BTC).code == 0
+    result = quorum("replay", tmp_path / "b.yaml", "--archive", folder, "--out", tmp_path / "run", "--no-report")
+    assert "the only voter, trend" in result.out
+    assert (tmp_path / "run" / "trades.csv").read_text().count("\n") > 2
+
+
+@pytest.mark.parametrize("fallback", ['""', "trend"])
+def test_with_few_texts_a_new_book_acts_only_on_a_quorum(fallback: str, tmp_path: Path) -> None:
+    archive(tmp_path / "a", bars=moving(2000), tweets=[tweet("a", key="BTC")])
+    path = tmp_path / "b.yaml"
+    assert quorum("new", path, "--archive", tmp_path / "a").code == 0
+    path.write_text(path.read_text().replace('fallback: ""', f"fallback: {fallback}"))
+    result = quorum("replay", path, "--out", tmp_path / "run", "--no-report", "--json")
+    questions = msgspec.json.decode(result.out)["questions"]
+    assert (questions["fallbacks"], questions["none"]["abstained"] > 100) == (0, True)
+
+
 def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,7 +123,7 @@ def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
         ("SPY/USD@x", "0.01", "1"),
     ]
     assert (book.analysts.models, book.consensus.agree) == (("vader", "textblob", "trend"), 2)
-    assert (book.consensus.fallback, book.text.keys) == ("trend", ("SPY",))
+    assert (book.consensus.fallback, book.text.keys) == ("", ("SPY",))
 
 
 def test_a_book_for_data_without_volume_has_no_volume_limit(tmp_path: Path) -> None:

@@ -46,7 +46,11 @@ def outcome(services: Services, case: Case) -> Opinion | CallError | UnfitError:
     except (CallError, UnfitError) as error:
         return error
     arguments = json.loads(reply.arguments)
-    FORM.validate({name: each for name, each in arguments.items() if name not in OPTIONAL or each is not None})
+    kept = {
+        name: each for name, each in arguments.items() if name not in OPTIONAL or getattr(opinion, name) is not None
+    }
+    FORM.validate({name: each for name, each in kept.items() if each is not None})
+    assert opinion.action == "HOLD" or opinion.size_hint == arguments.get("size_hint")
     assert (opinion.action, opinion.confidence) == (arguments["action"], arguments["confidence"])
     assert all(price is None or price > 0 for price in (opinion.stop_price, opinion.target_price))
     return opinion

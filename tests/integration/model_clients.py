@@ -10,7 +10,7 @@ from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import parameters_sha256
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
-from quorum.schemas.book.budget import BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
 
 WORST, COST = Decimal("0.5"), Decimal("0.2")

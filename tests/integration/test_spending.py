@@ -346,7 +346,7 @@ def test_repeated_failures_open_the_circuit_and_alert_the_book(kafka: Kafka) -> 
         publish(kafka, other)
         refused = wait_for_verdicts(kafka, [other])[other.id]
         wait_for(lambda: bool(all_events(kafka, "alerts", 1)))
-        assert health.healthz()[1]["circuits"] == {"openai/models.test:1": "open"}
+        assert cast("dict[str, str]", health.healthz()[1]["circuits"])["openai/models.test:1"] == "open"
     assert isinstance(refused, VerdictFailed)
     assert refused.detail == f"circuit open: {FAILURES_IN_A_ROW} calls in a row failed at openai/models.test:1"
     assert made == FAILURES_IN_A_ROW

@@ -25,7 +25,7 @@ from quorum.schemas.book.book import (
     ModelSettings,
     StrategySettings,
 )
-from quorum.schemas.book.budget import BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from tests.replay.archives import BTC, archive, bar
 
 MODELS = ("one", "two")

@@ -202,7 +202,7 @@ def test_hold_policy_fails_unrecorded_questions_as_not_recorded() -> None:
     assert isinstance(answer, VerdictFailed)
     assert (answer.reason, answer.latency_ms) == ("not_recorded", 250)
     assert answer.observed_at == T0 + 250 * NS_PER_MS
-    assert held.coverage == {"words": Coverage(requests=1, unanswered=1)}
+    assert held.coverage == {"words": Coverage(requests=1, unanswered=1, failed={"not_recorded": 1})}
 
 
 def test_fail_policy_raises_with_the_model_question_and_remedy() -> None:

@@ -26,7 +26,7 @@ from quorum.replay.log import JOURNAL
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.book.budget import BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.codec import decode, encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
@@ -123,7 +123,7 @@ class TestHostedModels:
         with stub_model() as stub:
             replay(book(stub), tmp_path, "run")
         assert not [one for one in audit(tmp_path / "run").trusted if " of model " in one]
-        _replace_in(tmp_path / "run", b'"reasoning":"', b'"reasoning":"No. ')
+        _replace_in(tmp_path / "run", b'"risk_note":"There', b'"risk_note":"No. There')
         with pytest.raises(DivergedError, match=r"journal\.jsonl differs"):
             audit(tmp_path / "run")
         shutil.rmtree(tmp_path / "cassette")

@@ -104,5 +104,5 @@ def test_all_settings_of_a_sweep_share_one_budget(stub: StubModel, tmp_path: Pat
 def test_a_recording_gives_up_on_an_unreachable_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bars(tmp_path / "archive", 600)
     monkeypatch.setattr(ask.Recording, "ask_model", lambda _, request: failed(request, "unavailable", 0))
-    with pytest.raises(QuorumError, match="20 questions in a row"):
+    with pytest.raises(QuorumError, match="20 times in a row"):
         record(book(None, rag=SHOWN), tmp_path)

@@ -21,7 +21,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.report.results import Summary
 from quorum.replay.rundir import RunDir
 from quorum.replay.sweep import SharedData, Sources, ask_models, book_with, settings_of
-from quorum.schemas.book.budget import BudgetSettings, Caps
+from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.verdicts import (
     ModelCallEnded,
@@ -218,7 +218,7 @@ class TestFailures:
     def test_an_unreachable_model_ends_the_recording_and_keeps_other_answers(self, scene: Scene) -> None:
         rules = book(scene.stub)
         models = {**rules.models, "one": model(None, max_concurrent=4)}
-        with pytest.raises(QuorumError, match="model 'one' could not be reached for 20 questions in a row"):
+        with pytest.raises(QuorumError, match="model 'one' failed 20 times in a row"):
             record(replace(rules, models=models), scene.root)
         recorded = RecordedVerdicts.load(scene.root / "cassette")
         assert len(recorded) == scene.calls()

@@ -210,7 +210,8 @@ MAY_BE_EMPTY = """
     HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason RuleFailed.error
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error
-    RecordRefused.reason InstructionPart.text TextPart.source TextPart.text BookChangeRequested.reason
+    RecordRefused.reason InstructionPart.text TextPart.source TextPart.text TextPart.about
+    BookChangeRequested.reason
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version
     SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256
     TradeRequested.reason TradeRequested.deployment TradeRequested.signature

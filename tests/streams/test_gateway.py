@@ -282,6 +282,24 @@ def test_an_open_circuit_rejects_requests_until_one_trial_succeeds() -> None:
     assert circuit.state(scene.now) == "closed"
 
 
+def test_a_model_whose_answers_are_no_votes_is_paused_for_long() -> None:
+    class Rambling:
+        def answer(self, question: VerdictRequested, within_s: float) -> Answer:
+            return Answer(said=Failure(reason="unparsable"))
+
+    scene = Scene(Rambling(), circuit=Circuit("openai"), answers=limits.AnswerCircuit("b/words"))
+
+    def reason(number: int) -> str:
+        scene.asking.ask(request(0, id=f"r{number}", deadline_at=scene.now + NS_PER_S))
+        return getattr(scene.answers(1)[0], "reason", "")
+
+    assert {reason(number) for number in range(limits.UNUSABLE_IN_A_ROW)} == {"unparsable"}
+    scene.now += limits.UNUSABLE_OPEN_NS - 1
+    assert reason(100) == "unavailable"
+    scene.now += 1
+    assert [reason(101), reason(102)] == ["unparsable", "unavailable"]
+
+
 def test_an_opening_circuit_fails_requests_queued_behind_hanging_calls() -> None:
     stuck, free = blocked()
     scene = Scene(stuck, max_concurrent=FAILURES_IN_A_ROW, circuit=Circuit("openai"))

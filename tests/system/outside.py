@@ -152,7 +152,7 @@ class Provider:
         self._kernel, self._errors = kernel, errors
         self.paid_calls = 0
 
-    def call(self, rendered: Rendered, correction: str, within_s: float) -> Reply:
+    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         kernel, rng = self._kernel, self._kernel.rng
         symptom = self._errors.draw("model errors", "model hangs", "model throttles", "model talks nonsense")
         if symptom == "model throttles":

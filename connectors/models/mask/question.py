@@ -9,7 +9,6 @@ from fractions import Fraction
 
 from msgspec.structs import replace
 
-from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.mask.texts import ASSET, NAME, masked_text
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.base import NS_PER_DAY
@@ -61,6 +60,7 @@ def as_shown(request: VerdictRequested) -> VerdictRequested:
             replace(
                 part,
                 cites=NAME,
+                about=part.about and NAME,
                 source=f"{NAME} {sources.index(part.source) + 1}",
                 text=masked_text(part.text, request.instrument, instruction.mask_names, rebased)[:MAX_TEXT_CHARS],
             )
@@ -110,8 +110,8 @@ def relabeled(request: VerdictRequested, instrument: str, at: int) -> VerdictReq
 def scaled_back(opinion: Opinion, request: VerdictRequested) -> Opinion:
     """Return the opinion on a request with its stop and target in true prices.
 
-    Raises UnfitError if one is not on the masked scale: a model that guessed the instrument may answer in true prices,
-    and a stop that is scaled twice protects nothing.
+    One that is not on the masked scale is dropped: a model that guessed the instrument may answer in true prices, and a
+    stop that is scaled twice protects nothing.
     """
     close = masked_close(request)
     if close is None:
@@ -120,15 +120,13 @@ def scaled_back(opinion: Opinion, request: VerdictRequested) -> Opinion:
         return replace(opinion, stop_price=None, target_price=None)
     return replace(
         opinion,
-        stop_price=_true_price("stop_price", opinion.stop_price, close),
-        target_price=_true_price("target_price", opinion.target_price, close),
+        stop_price=_true_price(opinion.stop_price, close),
+        target_price=_true_price(opinion.target_price, close),
     )
 
 
-def _true_price(field: str, level: float | None, close: float) -> float | None:
-    if level is None:
+def _true_price(level: float | None, close: float) -> float | None:
+    if level is None or not LOWEST <= level <= HIGHEST:
         return None
     price = scaled(level, BASE, close)
-    if not (LOWEST <= level <= HIGHEST and MIN_PRICE <= price <= MAX_PRICE):
-        raise UnfitError(f"The last price is {BASE:g}, so `{field}` must be between {LOWEST:g} and {HIGHEST:g}.")
-    return price
+    return price if MIN_PRICE <= price <= MAX_PRICE else None

@@ -74,9 +74,9 @@ class FunctionVoter:
             wrong = f"vote returned {type(said).__name__}; return a dict with action, confidence and reasoning"
             return no_opinion("unparsable", wrong)
         try:
-            text = json.dumps(said, allow_nan=False, default=lambda value: value.tolist())  # for numpy
+            text = json.dumps(said, default=lambda value: value.tolist())  # for numpy
         except (AttributeError, RecursionError, TypeError, ValueError):
-            return no_opinion("unparsable", "vote returned NaN, infinity, or a value that JSON has no type for")
+            return no_opinion("unparsable", "vote returned a value that JSON has no type for")
         return replace(answer_of(text), model_version=name_of(str(self._code)))
 
     def _described(self, error: BaseException) -> str:

@@ -20,6 +20,7 @@ from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of
 from quorum.connectors.models.own.short import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import name_of, quotable
+from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, abstention, computed, no_opinion
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.weights import Weights
@@ -130,7 +131,7 @@ class LlamaVoter:
                 ],
                 "response_format": {"type": "json_schema", "json_schema": {"schema": SHORT_SCHEMA}},
                 "temperature": self._settings.temperature or 0.0,
-                "max_tokens": self._settings.max_reply_tokens,
+                "max_tokens": self._settings.first_reply_tokens,
             }
         )
         if "error" in reply:
@@ -139,5 +140,5 @@ class LlamaVoter:
         if choice["finish_reason"] == "length":
             answer = no_opinion("unparsable", "the answer was cut off; raise max_reply_tokens")
         else:
-            answer = answer_of(choice["message"]["content"] or "")
+            answer = answer_of(choice["message"]["content"] or "", lambda text: opinion_in(text, request))
         return replace(answer, prompt_tokens=usage["prompt_tokens"], reply_tokens=usage["completion_tokens"])

@@ -20,10 +20,9 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask.question import as_shown, scaled_back
-from quorum.connectors.voters.protocol import Answer, Failure, Opinion, no_opinion
+from quorum.connectors.voters.protocol import Answer, Opinion, no_opinion
 from quorum.importpath import safe_variables
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
@@ -46,10 +45,7 @@ class ProcessVoter:
         until = time.monotonic() + within_s - SPARE_S
         with self._turn:
             answer = self._answer(as_shown(request), until)
-        try:
-            said = scaled_back(answer.said, request) if isinstance(answer.said, Opinion) else answer.said
-        except UnfitError as unfit:
-            said = Failure(reason="unparsable", detail=str(unfit))
+        said = scaled_back(answer.said, request) if isinstance(answer.said, Opinion) else answer.said
         return replace(answer, said=said, parameters_sha256=self._parameters)
 
     def close(self) -> None:

@@ -15,7 +15,7 @@ from quorum.connectors.models.provider import Provider
 from quorum.connectors.voters.protocol import Answer
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import ModelSettings
-from quorum.schemas.book.budget import BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.verdicts import (

@@ -101,11 +101,13 @@ FAULTS: tuple[Fault, ...] = (
         "worst",
         0.8,
     ),
-    Fault("the body is no JSON", _always(lambda wire: Response(wire.votes(GOOD).body[:-9])), "unparsable", 1, "worst"),
-    Fault("the body is empty", _always(lambda _: Response()), "unparsable", 1, "worst"),
-    Fault("the body has another shape", _always(lambda _: made({"answer": VOTE})), "unparsable", 1, "worst"),
+    Fault("the body is no JSON", _always(lambda wire: Response(wire.votes(GOOD).body[:-9])), "unavailable", 1, "worst"),
+    Fault("the body is empty", _always(lambda _: Response()), "unavailable", 1, "worst"),
+    Fault("the body has another shape", _always(lambda _: made({"answer": VOTE})), "unavailable", 1, "worst"),
     Fault("no content at all", _always(lambda wire: wire.votes()), "unparsable", 2, "reported"),
-    Fault("prose that holds a good answer", _always(lambda wire: wire.votes(text=PROSE)), "unparsable", 2, "reported"),
+    Fault(
+        "prose that holds a good answer", _always(lambda wire: wire.votes(text=PROSE)), "VerdictGiven", 1, "reported"
+    ),
     Fault("two answers", _always(lambda wire: wire.votes(GOOD, vote(action="SELL"))), "unparsable", 2, "reported"),
     Fault(
         "the answer stops at max_reply_tokens",
@@ -123,7 +125,8 @@ FAULTS: tuple[Fault, ...] = (
     Fault(
         "confidence as a text", _always(lambda wire: wire.votes(vote(confidence="0.7"))), "unparsable", 2, "reported"
     ),
-    Fault("a price below zero", _always(lambda wire: wire.votes(vote(stop_price=-1))), "unparsable", 2, "reported"),
+    Fault("a stop below zero", _always(lambda wire: wire.votes(vote(stop_price=-1))), "VerdictGiven", 1, "reported"),
+    Fault("a BUY of size 50", _always(lambda wire: wire.votes(vote(size_hint=50))), "unparsable", 2, "reported"),
     Fault("a list in place of the form", _always(lambda wire: wire.votes("[]")), "unparsable", 2, "reported"),
     Fault(
         "does not fit, then does", _then_good(lambda w: w.votes(vote(confidence=1.7))), "VerdictGiven", 2, "reported"

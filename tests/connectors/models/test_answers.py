@@ -11,7 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.connectors.models.answers import ANSWER_SCHEMA, OPTIONAL, TOOL_TEXT, UnfitError, parse, strict_schema
+from quorum.connectors.models.answers import (
+    ANSWER_SCHEMA,
+    FORM,
+    OPTIONAL,
+    UnfitError,
+    grammar_schema,
+    parse,
+    strict_schema,
+)
 from quorum.connectors.models.prices import MARGIN_TOKENS
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import corrected, quotable
@@ -48,17 +56,12 @@ def test_optional_fields_may_be_omitted_and_optional_numbers_may_be_null() -> No
         ("confidence", True, "confidence"),
         ("confidence", None, "confidence"),
         ("size_hint", 2, "2.0 is not between 0 and 1"),
-        ("stop_price", 0, "stop_price"),
-        ("stop_price", -5, "above 0"),
-        ("target_price", 1e13, "target_price"),
-        ("horizon_ms", 0, "above 0"),
-        ("horizon_ms", 1.5, "whole milliseconds"),
-        ("horizon_ms", 10**19, "horizon_ms"),
+        ("size_hint", "half", "size_hint"),
         ("reasoning", "x" * (MAX_TEXT_CHARS + 1), f"at most {MAX_TEXT_CHARS} characters"),
         ("reasoning", "\x1b[31m", "U+001B"),
         ("reasoning", ["So."], "reasoning"),
         ("risk_note", "x" * (MAX_NOTE_CHARS + 1), f"at most {MAX_NOTE_CHARS} characters"),
-        ("risk_note", None, "risk_note"),
+        ("risk_note", 5, "risk_note"),
         ("key_factors", ["x"] * (MAX_ITEMS + 1), "key_factors"),
         ("key_factors", ["x", 3], "key_factors[1]"),
         ("key_factors", "trend", "key_factors"),
@@ -69,6 +72,20 @@ def test_rejects_an_invalid_field_and_explains_why(field: str, value: Any, messa
     with pytest.raises(UnfitError) as refused:
         parse(json.dumps({**VOTE, field: value}))
     assert message in str(refused.value)
+
+
+@pytest.mark.parametrize("action", ["BUY", "SELL", "HOLD"])
+@pytest.mark.parametrize("field", ["stop_price", "target_price", "horizon_ms"])
+@pytest.mark.parametrize("value", [0, -5, 10**19, "none", [], True, float("nan")], ids=str)
+def test_an_invalid_stop_target_or_horizon_costs_only_that_field(action: str, field: str, value: Any) -> None:
+    vote = {**VOTE, "action": action}
+    assert parse(json.dumps(vote | {field: value})) == parse(json.dumps(vote | {field: None}))
+
+
+def test_an_invalid_size_voids_only_a_vote_that_would_trade() -> None:
+    assert parse(json.dumps({**VOTE, "action": "HOLD", "size_hint": 50})).size_hint is None
+    with pytest.raises(UnfitError, match="size_hint"):
+        parse(json.dumps({**VOTE, "action": "SELL", "size_hint": -0.5}))
 
 
 @pytest.mark.parametrize("field", ANSWER_SCHEMA["required"])
@@ -128,8 +145,8 @@ def test_rejects_random_bytes_and_text(text: bytes | str) -> None:
         parse(text)
 
 
-_TYPES: tuple[dict[str, Any], ...] = ({"action": "LONG"}, {"confidence": "0.7"}, {"horizon_ms": 0.5}, {"order": "now"})
-_BOUNDS: tuple[dict[str, Any], ...] = ({"confidence": 1.7}, {"size_hint": -1}, {"horizon_ms": 0})
+_TYPES: tuple[dict[str, Any], ...] = ({"action": "LONG"}, {"confidence": "0.7"}, {"order": "now"})
+_BOUNDS: tuple[dict[str, Any], ...] = ({"confidence": 1.7}, {"size_hint": -1})
 
 
 @pytest.mark.parametrize(
@@ -165,7 +182,7 @@ def test_the_strict_schema_requires_every_field_and_allows_null_numbers() -> Non
 def test_schema_tool_text_and_correction_fit_in_the_token_margin() -> None:
     rendered = render(question())
     longest = "x" * 1_000  # longer than any UnfitError message
-    added = len(json.dumps(strict_schema("v1"))) + len(TOOL_TEXT) + len(corrected(rendered, longest).user)
+    added = len(json.dumps(grammar_schema("v1"))) + len(FORM) + len(corrected(rendered, longest).user)
     assert added - len(rendered.user) < MARGIN_TOKENS
     with pytest.raises(UnfitError) as unfit:
         parse(json.dumps({**VOTE, "x" * 10_000: 1}))

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from quorum.connectors.models.budget import NS_PER_HOUR, CapAlert, CappedBudget, Hold, OverBudgetError
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.budget import BudgetSettings, Caps
+from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted
 
 D = Decimal

@@ -43,7 +43,7 @@ class Stub:
         self.script = script
         self.corrections: list[str] = []
 
-    def call(self, rendered: Rendered, correction: str, within_s: float) -> Reply:
+    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         self.corrections.append(correction)
         act = self.script[min(len(self.corrections), len(self.script)) - 1]
         if isinstance(act, Exception):

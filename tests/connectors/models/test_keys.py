@@ -11,8 +11,8 @@ from quorum.connectors.models import model_clients, provider_of
 from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.keys import NO_KEY, address_of
 from quorum.schemas.book.book import Book, ModelSettings
-from quorum.schemas.book.budget import BudgetSettings
 from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError
 from tests.connectors.models.asking import KEY, keys
 

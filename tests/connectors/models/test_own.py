@@ -68,7 +68,7 @@ def test_the_function_sees_the_question_and_may_answer_with_numpy_numbers() -> N
         (f"return {BUY} | dict(confidence=1.7)", "unparsable", "`confidence`"),
         (f"return {BUY} | dict(action='buy')", "unparsable", "`action`"),
         (f"return {BUY} | dict(quantity=9)", "unparsable", "quantity"),
-        (f"return {BUY} | dict(stop_price=numpy.nan)", "unparsable", "NaN"),
+        (f"return {BUY} | dict(size_hint=numpy.nan)", "unparsable", "size_hint"),
         (f"return {BUY} | dict(reasoning=object())", "unparsable", "JSON has no type"),
         (f"return {BUY} | dict(reasoning='x' * 10**6)", "unparsable", "are allowed"),
         ("q.price.macd", "unavailable", "mine.py, line 2: AttributeError: 'PricePart' object has no attribute 'macd'"),

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from quorum.connectors.models.answers import TOOL, TOOL_TEXT, strict_schema
 from quorum.connectors.models.prices import MARGIN_TOKENS, Price, price_of, price_table, worst_cost, worst_tokens
-from quorum.schemas.book.book import HOSTED, ModelSettings, Provider
+from quorum.schemas.book.book import ModelSettings
+from quorum.schemas.book.voters import HOSTED, Provider
 from quorum.schemas.errors import BookError
 
 D = Decimal

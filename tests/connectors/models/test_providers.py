@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorum.connectors.models import provider_of
-from quorum.connectors.models.answers import ANSWER_SCHEMA, ANSWER_SCHEMAS, strict_schema
+from quorum.connectors.models.answers import ANSWER_SCHEMA, ANSWER_SCHEMAS, FORM, grammar_schema
 from quorum.connectors.models.bedrock import tool_choice
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import CallError, parameters_sha256
@@ -30,23 +30,23 @@ def server() -> Iterator[Server]:
 
 def sent(wire: Wire, server: Server, **settings: Any) -> Request:
     server.plays([wire.votes(GOOD)])
-    provider_of(settings_of(wire, server, **settings), "v1", 3.0).call(render(question()), "", 3.0)
+    provider_of(settings_of(wire, server, **settings), "v1", 3.0).call(render(question()), "", 3.0, 300)
     [request] = server.requests
     assert request.path == wire.path
     return request
 
 
-def test_openai_requests_use_the_strict_json_schema(server: Server) -> None:
+def test_openai_requests_have_the_form_in_the_prompt_and_as_a_schema(server: Server) -> None:
     request = sent(OPENAI, server, temperature=0.2, max_reply_tokens=300)
     assert request.headers["authorization"] == f"Bearer {KEY}"
     assert request.body == {
         "model": "claude-3-test",
-        "messages": [{"role": "system", "content": SYSTEM}, {"role": "user", "content": USER}],
+        "messages": [{"role": "system", "content": f"{SYSTEM}\n\n{FORM}"}, {"role": "user", "content": USER}],
         "temperature": 0.2,
         "max_tokens": 300,
         "response_format": {
             "type": "json_schema",
-            "json_schema": {"name": "vote", "strict": True, "schema": strict_schema("v1")},
+            "json_schema": {"name": "vote", "strict": True, "schema": grammar_schema("v1")},
         },
     }
 
@@ -122,7 +122,7 @@ def test_an_endpoint_without_a_bound_key_is_sent_no_key(
     settings = settings_of(wire, server)
     monkeypatch.setenv("QUORUM_KEYS", "")
     server.plays([wire.votes(GOOD)])
-    provider_of(settings, "v1", 3.0).call(render(question()), "", 3.0)
+    provider_of(settings, "v1", 3.0).call(render(question()), "", 3.0, 300)
     assert KEY not in str(server.requests[-1].headers)
 
 
@@ -151,7 +151,7 @@ def test_an_http_400_message_is_quoted_without_the_key(server: Server) -> None:
     message = f"`temperature` is deprecated for this model; you sent {KEY}."
     server.plays([made({"error": {"message": message, "code": "unsupported_parameter"}}, 400)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0)
+        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
     assert refused.value.detail == (
         "the provider does not take the request (HTTP 400, unsupported_parameter):"
         " `temperature` is deprecated for this model; you sent (hidden)."
@@ -161,20 +161,20 @@ def test_an_http_400_message_is_quoted_without_the_key(server: Server) -> None:
 def test_an_http_404_message_is_quoted_in_full(server: Server) -> None:
     server.plays([made({"object": "error", "message": "none of the models is `x`", "code": 404}, 404)])
     with pytest.raises(CallError, match=r"no such model or address \(HTTP 404\): none of the models is `x`"):
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0)
+        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
 
 
 def test_an_exhausted_quota_is_not_retried(server: Server) -> None:
     server.plays([made({"error": {"message": "You exceeded your quota.", "code": "insufficient_quota"}}, 429)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0)
+        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
     assert (refused.value.outcome, refused.value.may_retry) == ("throttled", False)
 
 
 def test_a_prompt_blocked_by_a_content_filter_is_refused_at_no_cost(server: Server) -> None:
     server.plays([made({"error": {"message": "Filtered.", "code": "content_filter"}}, 400)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0)
+        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
     assert (refused.value.outcome, refused.value.may_retry, refused.value.prompt_tokens) == ("refused", False, 0)
 
 
@@ -183,7 +183,7 @@ def test_implausible_token_usage_counts_as_unknown(server: Server) -> None:
     for usage in usages:
         body = {"choices": [{"message": {"content": GOOD}, "finish_reason": "stop"}], "usage": usage}
         server.plays([made(body)])
-        reply = provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0)
+        reply = provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
         assert (reply.prompt_tokens, reply.reply_tokens) == (-1, -1)
 
 
@@ -217,7 +217,7 @@ def test_the_v1_parameter_digest_stays_the_same_so_recorded_answers_are_found() 
 
 def test_each_prompt_version_sends_its_own_schema(server: Server) -> None:
     server.plays([ANTHROPIC.votes(GOOD)])
-    provider_of(settings_of(ANTHROPIC, server), "v2", 3.0).call(render(question()), "", 3.0)
+    provider_of(settings_of(ANTHROPIC, server), "v2", 3.0).call(render(question()), "", 3.0, 300)
     [request] = server.requests
     assert request.body["tools"][0]["input_schema"] == ANSWER_SCHEMAS["v2"]
     assert "no position" not in str(request.body["tools"])

@@ -11,11 +11,10 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.stubmodel import stub_model
-from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.mask.question import as_shown, scaled_back
 from quorum.connectors.models.own.process import ProcessVoter
 from quorum.connectors.models.prompts import render
-from quorum.connectors.voters.protocol import Failure, Opinion
+from quorum.connectors.voters.protocol import Opinion
 from quorum.experiments.recall.history import close_of
 from quorum.replay.explain.dataset import read_examples
 from quorum.replay.rundir import RunDir
@@ -89,9 +88,9 @@ def test_scaled_levels_stay_on_their_side_of_the_price(close: float) -> None:
 
 
 @pytest.mark.parametrize(("stop", "close"), [(8100.0, 8000.0), (0.51, 0.5), (150.0, 1e12)])
-def test_a_level_off_the_masked_scale_is_no_vote(stop: float, close: float) -> None:
-    with pytest.raises(UnfitError, match="stop_price"):
-        scaled_back(replace(SELL, stop_price=stop), question(close=close))
+def test_a_level_off_the_masked_scale_is_dropped(stop: float, close: float) -> None:
+    back = scaled_back(replace(SELL, stop_price=stop, target_price=50.0), question(close=close))
+    assert (back.action, back.stop_price, back.target_price) == ("SELL", None, close / 2)
 
 
 def test_a_python_voter_sees_nothing_true() -> None:
@@ -103,7 +102,8 @@ def test_a_python_voter_sees_nothing_true() -> None:
     assert isinstance(said, Opinion)
     assert said.stop_price == 8160.0
     assert not re.search(r"BTC|bitfinex|=8000|=170000|169999|satoshi|tweet|1440", said.reasoning)
-    assert isinstance(far, Failure)
+    assert isinstance(far, Opinion)
+    assert far.stop_price is None
 
 
 def test_a_masked_run_trades_on_true_stops_replays_for_free_and_passes_its_audit(tmp_path: Path) -> None:
@@ -112,8 +112,7 @@ def test_a_masked_run_trades_on_true_stops_replays_for_free_and_passes_its_audit
 
     def answer(prompt: str) -> str:
         seen.append(prompt)
-        stop = 99.0 if "must be between" in prompt else 7900.0
-        return json.dumps({"action": "BUY", "confidence": 1, "reasoning": "", "stop_price": stop})
+        return json.dumps({"action": "BUY", "confidence": 1, "reasoning": "", "stop_price": 99.0, "target_price": 8100})
 
     with stub_model() as stub:
         stub.answer = answer

@@ -1,0 +1,100 @@
+"""Learns a server's dialect from its refusals.
+
+Servers that claim one protocol accept different fields, and say so only when they refuse a request, which is free. Each
+lesson replaces or removes one field for the rest of the process, so there are few, and none lifts the limit on tokens.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from logging import getLogger
+from typing import Any, NamedTuple
+
+from quorum.connectors.models.provider import CallError
+
+MAX_LESSONS = 8
+"""Maximum number of refusals that one question may take to find a wording."""
+_JSON_MODE = {"type": "json_object"}
+_DISPENSABLE = ("temperature", "seed", "reasoning_effort")
+_UNSUPPORTED = re.compile(
+    r"unsupported|not supported|n[o']t support|unrecognized|unknown|not permitted|not allowed|deprecated|instead"
+)
+_TOO_MANY = re.compile(r"too (large|long|many|high)|at most|exceed|context|range|less than|greater than|[<>]")
+_FORMAT = re.compile(r"response.?format|schema|json.?(object|mode)|structured output|grammar")
+_KEYWORD = re.compile(r"\benum\b|max_?length|max_?items|invalid schema|grammar")
+_SYSTEM_ROLE = re.compile(
+    r"\bsystem\b.{0,3}(role|message|prompt)|role.*\bsystem\b|developer instruction|must alternate"
+)
+log = getLogger("quorum.models")
+
+
+class Wording(NamedTuple):
+    """How requests to a server are worded."""
+
+    fields: dict[str, Any]
+    """Fields of a request that the server may refuse."""
+    limit: str = "max_tokens"
+    """Name of the field that limits the reply."""
+    has_system_role: bool = True
+    plainer_format: dict[str, Any] | None = None
+    """`response_format` for a server that takes a schema, but not the keywords of the one in `fields`."""
+
+
+class Dialect:
+    """What one server accepts, as far as it is known. Thread-safe."""
+
+    def __init__(self, model_id: str, wording: Wording) -> None:
+        """Begin with the wording that gives the best answers."""
+        self._model_id, self._wording = model_id, wording
+
+    @contextmanager
+    def wording(self) -> Iterator[Wording]:
+        """Yield the wording for one request, and learn from a CallError that it causes."""
+        sent = self._wording
+        try:
+            yield sent
+        except CallError as error:
+            better = reworded(sent, error.complaint)
+            error.is_reworded = better is not None
+            if better is not None and self._wording is sent:  # otherwise another call has learned it first
+                self._wording = better
+                for name in _DISPENSABLE:
+                    if name in sent.fields and name not in better.fields:
+                        log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
+            raise
+
+
+def reworded(sent: Wording, complaint: str) -> Wording | None:
+    """Return a wording that avoids what a server complains about, or None if there is none."""
+    fields = sent.fields
+    names_other_limit = "max_completion_tokens" in complaint
+    refuses_limit = names_other_limit or ("max_tokens" in complaint and _UNSUPPORTED.search(complaint))
+    if sent.limit == "max_tokens" and "tools" not in fields and refuses_limit and not _TOO_MANY.search(complaint):
+        return sent._replace(limit="max_completion_tokens")
+    for name in _DISPENSABLE:
+        if name in fields and re.search(rf"\b{name.replace('_', '.?')}\b", complaint):
+            return sent._replace(fields=_without(fields, name))
+    if "response_format" in fields and _FORMAT.search(complaint):
+        return sent._replace(fields=_with_plainer_format(sent, complaint), plainer_format=None)
+    if fields.get("tool_choice", {}).get("type") == "tool" and "tool_choice" in complaint:
+        return sent._replace(
+            fields=fields | {"tool_choice": _without(fields["tool_choice"], "name") | {"type": "auto"}}
+        )
+    if sent.has_system_role and _SYSTEM_ROLE.search(complaint):
+        return sent._replace(has_system_role=False)
+    return None
+
+
+def _with_plainer_format(sent: Wording, complaint: str) -> dict[str, Any]:
+    """Return the fields with the next format: a schema with fewer keywords, JSON mode, or none."""
+    if sent.plainer_format and _KEYWORD.search(complaint):
+        return sent.fields | {"response_format": sent.plainer_format}
+    if sent.fields["response_format"] != _JSON_MODE:
+        return sent.fields | {"response_format": _JSON_MODE}
+    return _without(sent.fields, "response_format")
+
+
+def _without(fields: dict[str, Any], name: str) -> dict[str, Any]:
+    return {key: value for key, value in fields.items() if key != name}

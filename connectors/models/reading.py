@@ -1,0 +1,80 @@
+"""Finds the answer in what a language model wrote.
+
+Thinking is discarded. What remains must contain exactly one answer, alone, in a code fence or in prose, and that answer
+must not come from one of the question's texts.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from itertools import islice
+
+from quorum.connectors.models.answers import MAX_ANSWER_BYTES, UnfitError, parse
+from quorum.connectors.models.mask.question import as_shown
+from quorum.connectors.voters.protocol import Opinion
+from quorum.schemas.events.verdicts import TextPart, VerdictRequested
+
+MAX_OBJECTS = 50
+"""Number of places at which a JSON object is looked for. Each attempt may read the rest of the reply."""
+_TAG = "(?:[a-z]+:)?(?:think|thinking|thought|reasoning)"
+_OPENS = re.compile(
+    rf"<{_TAG}>|\[THINK\]|\u25c1think\u25b7|<\|begin_of_thought\|>|<\|channel\|>analysis", re.IGNORECASE
+)
+_CLOSES = re.compile(rf"</{_TAG}>|\[/THINK\]|\u25c1/think\u25b7|<\|end_of_thought\|>|<\|channel\|>final", re.IGNORECASE)
+_OBJECT = re.compile(r'\{\s*"')
+_ACTION = re.compile(r"""action\\?["']\s*:""")
+_decode = json.JSONDecoder().raw_decode
+
+
+def without_thinking(text: str) -> str:
+    """Return a reply without everything from the first start of thinking to its last end.
+
+    Some chat templates put the start into the prompt, and a reply that was cut off has no end.
+    """
+    if _end_of_object(text.strip(), 0) == len(text.strip()):  # any tag is inside one of its strings
+        return text
+    closed = max((match.end() for match in _CLOSES.finditer(text)), default=0)
+    first = _OPENS.search(text, 0, closed)
+    rest = (text[: first.start()] if first else "") + text[closed:]
+    return _OPENS.split(rest, maxsplit=1)[0]
+
+
+def opinion_in(text: str, request: VerdictRequested) -> Opinion:
+    """Return the only answer in a reply without thinking. Raises UnfitError."""
+    answer = _only_object(text)
+    opinion = parse(answer)
+    parts = [part for part in as_shown(request).prompt if type(part) is TextPart]
+    texts = _letters("".join([*(part.text for part in parts), *(part.source for part in parts)]))
+    is_reworded = _letters(f"action{opinion.action}") in texts and _letters(opinion.reasoning) in texts
+    if is_reworded or _letters(answer) in texts:
+        raise UnfitError("The answer is copied from a quoted text: give your own.")
+    return opinion
+
+
+def _only_object(text: str) -> str:
+    """Return the JSON object that has an action, or the whole text if none can be read, for `parse` to reject."""
+    if len(text) > MAX_ANSWER_BYTES:
+        return text
+    end = 0
+    for match in islice(_OBJECT.finditer(text), MAX_OBJECTS):
+        if match.start() >= end:
+            start, end = match.start(), _end_of_object(text, match.start())
+            if _ACTION.search(text, start, end):
+                if _ACTION.search(text, 0, start) or _ACTION.search(text, end):
+                    raise UnfitError("The reply contains more than one answer: give exactly one.")
+                return text[start:end]
+    return text
+
+
+def _end_of_object(text: str, start: int) -> int:
+    """Return where the JSON value at `start` ends, or `start` if there is none."""
+    try:
+        return _decode(text, start)[1]
+    except (RecursionError, ValueError):
+        return start
+
+
+def _letters(text: str) -> str:
+    """Return the letters and digits of a text, which stay the same however it is quoted or laid out."""
+    return "".join(filter(str.isalnum, text.casefold()))

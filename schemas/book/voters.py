@@ -1,0 +1,124 @@
+"""The settings of a book's voters, from built-in ones to models that a provider runs, and what they may cost."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import Annotated, Any, Literal, get_args
+
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.settings import Amount, Calls, Count, Delay, Section, Temperature, Tokens, within
+from quorum.schemas.book.weights import Weights
+
+FIRST_REPLY_TOKENS, MOST_REPLY_TOKENS = 1024, 16_384
+"""Limits of a reply if the book sets none: at first, and once a model has used up the first one by thinking."""
+_RESERVED = re.compile(
+    r"models?|modelid|fallbacks|messages|contents|system(prompt|instruction)?|instructions|prompt|input|chattemplate"
+    r"|max.*(tokens?|len|length)|n(um)?predict|n|ncmpl|bestof|candidatecount"
+    r"|stream|tools|toolchoice|responseformat|temperature|seed|reasoningeffort"
+)
+"""Fields that `extra_body` must not contain at any depth, in lower case and without separators: the model, the
+messages, whatever changes the number of tokens that are paid for, the answer's form, and what has its own setting."""
+Provider = Literal["bedrock", "openai", "anthropic"]
+HOSTED: tuple[Provider, ...] = get_args(Provider)
+"""Providers of models that are called over a network and cost money."""
+
+
+class ModelSettings(Section, frozen=True, kw_only=True):
+    """A voter: a built-in offline one, a Python function, a local language model, or a model that a provider runs.
+
+    API keys are read only from the environment, which also defines the host that each may be sent to
+    (`connectors.keys`).
+    """
+
+    kind: Literal["vader", "textblob", "trend", "finance", "letters", "python", "local", Provider]
+    latency_ms: Delay = 200
+    """Simulated latency of an offline voter in a replay. Recorded answers keep their own latency."""
+    model_id: str = ""
+    """The provider's name for the model."""
+    temperature: Temperature | None = None
+    """Sent only if set, because many models do not accept it. 0 gives the most repeatable answers."""
+    max_reply_tokens: Tokens | None = FIRST_REPLY_TOKENS
+    """Maximum length of a reply, thinking included. Null, the default of a hosted model in a book's file, allows 1,024
+    tokens, and 16,384 once the model has used those up by thinking."""
+    reasoning_effort: Literal["none", "minimal", "low", "medium", "high", "xhigh", "max"] | None = None
+    """For kind `openai`: how long a reasoning model thinks."""
+    seed: Annotated[int, within(0, 2**31 - 1)] | None = None
+    """For kind `openai`: asks the server for repeatable sampling."""
+    extra_body: dict[str, Any] = {}
+    """More fields for every request to a hosted model. They cannot change the model, the messages or token limits."""
+    guardrail: str = ""
+    """Id of the Bedrock guardrail for every call. Needs `guardrail_version`."""
+    guardrail_version: str = ""
+    region: str = ""
+    endpoint: str = ""
+    """Address to use instead of the provider's own endpoint."""
+    api_key_env: str = ""
+    """Environment variable that contains the API key. It must be bound to the host; empty uses the first that is."""
+    usd_per_million_prompt_tokens: Amount | None = None
+    """Replaces the price in the built-in table, as does the next setting."""
+    usd_per_million_reply_tokens: Amount | None = None
+    max_concurrent: Calls = 16
+    max_calls_per_min: Count | None = None
+    code: Code | None = None
+    """For kind `python`: the file that defines `vote(question)`."""
+    weights: Weights | None = None
+    """For kind `local`: the model's GGUF file."""
+
+    @property
+    def file(self) -> Code | Weights | None:
+        """The file of a model that runs in a process on this machine."""
+        return self.code or self.weights
+
+    @property
+    def is_hosted(self) -> bool:
+        """Return whether the model is called over a network."""
+        return self.kind in HOSTED
+
+    @property
+    def is_outside(self) -> bool:
+        """Return whether the model's answers must be recorded, because asking again may give others."""
+        return self.is_hosted or self.kind in ("python", "local")
+
+    @property
+    def first_reply_tokens(self) -> int:
+        """Limit of the first reply."""
+        return self.max_reply_tokens or FIRST_REPLY_TOKENS
+
+    @property
+    def most_reply_tokens(self) -> int:
+        """Highest limit that any reply gets."""
+        return self.max_reply_tokens or MOST_REPLY_TOKENS
+
+    @property
+    def concurrent_calls(self) -> int:
+        """Maximum number of questions that an outside model is asked at once."""
+        return self.max_concurrent if self.is_hosted else 1
+
+
+class Caps(Section, frozen=True, kw_only=True):
+    """Spending limits in USD. Each call is checked at its worst-case cost before it is made. A missing limit is off."""
+
+    per_call_usd: Amount | None = None
+    per_hour_usd: Amount | None = None
+    per_day_usd: Amount | None = None
+    """Limit per UTC day. Hours are clock hours, too."""
+    per_run_usd: Amount | None = None
+    """Limit since the start of the replay or of the gateway process."""
+
+
+class BudgetSettings(Caps, frozen=True, kw_only=True):
+    """Spending limits for all models together, and per model. An alert is raised at 80 % of a limit."""
+
+    per_day_usd: Amount | None = Decimal(10)
+    """Limited by default, so that a forgotten setting cannot cause unlimited costs."""
+    models: dict[str, Caps] = {}
+
+
+def reserved_fields(body: object) -> Iterator[str]:
+    """Yield the fields of an `extra_body` that only Quorum may set."""
+    if isinstance(body, dict):
+        yield from (str(name) for name in body if _RESERVED.fullmatch(re.sub("[^a-z]", "", str(name).casefold())))
+    for inner in body.values() if isinstance(body, dict) else body if isinstance(body, list) else ():
+        yield from reserved_fields(inner)

@@ -1,0 +1,121 @@
+"""A recording stops paying a model that keeps failing, and every result says who really decided."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from quorum.connectors.models import client
+from quorum.replay.cassette import ask
+from quorum.replay.cassette.files import read_cassette
+from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
+from tests.cli.commands import CommandResult, quorum
+from tests.connectors.models.faults import GOOD
+from tests.connectors.models.servers import ChatWire, Server, made, serving
+from tests.patience import PATIENCE_S
+from tests.replay.archives import BTC, archive, bar
+
+WIRE = ChatWire()
+QUESTIONS = 12
+NO_VOTES = {"unparsable": WIRE.votes(text="I would buy."), "refused": WIRE.refuses()}
+
+
+@pytest.fixture
+def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    monkeypatch.setattr(client, "WAIT_S", 0.001)
+    closes = [100 + 0.1 * minute + 0.3 * (-1) ** minute for minute in range(15 * QUESTIONS)]
+    rising = [bar(BTC, minute, close, open=close, high=close, low=close) for minute, close in enumerate(closes)]
+    archive(tmp_path / "archive", bars=rising)
+    with serving() as made_server:
+        yield made_server
+
+
+def run(command: str, folder: Path, server: Server, *options: str, **changes: Any) -> CommandResult:
+    prices = {"usd_per_million_prompt_tokens": 1.25, "usd_per_million_reply_tokens": 10}
+    model = {"kind": "openai", "model_id": "x", "endpoint": WIRE.endpoint(server), "max_concurrent": 1, **prices}
+    book = {
+        "name": "b",
+        "archive": "archive",
+        "instruments": [{"id": BTC}],
+        "features": {"ema_fast": 3, "ema_slow": 40},
+        "models": {"m": model, "trend": {"kind": "trend"}},
+        "analysts": {"models": ["m", "trend"], "deadline_s": int(PATIENCE_S)},
+        "consensus": {"agree": 2, "fallback": "trend"},
+        "strategy": {"rule": "none"},
+    }
+    (folder / "book.yaml").write_text(yaml.safe_dump(book | changes))
+    out = () if command == "record" else ("--out", str(folder / command))
+    return quorum(command, folder / "book.yaml", "--cassette", folder / "c", *out, *options)
+
+
+def kept(folder: Path, kind: type) -> list[Any]:
+    return [event for _, event in read_cassette(folder / "c") if isinstance(event, kind)]
+
+
+@pytest.mark.parametrize("reason", NO_VOTES)
+def test_a_streak_of_failures_stops_the_paying(
+    reason: str, tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ask, "MAX_FAILURES", 4)
+    server.plays([NO_VOTES[reason]])
+    result = run("replay", tmp_path, server)
+    assert (result.code, result.out) == (1, "")
+    assert "'m' failed 4 times in a row" in result.err
+    assert [failure.reason for failure in kept(tmp_path, VerdictFailed)] == [reason] * 4
+
+
+@pytest.mark.parametrize("log", ["full", "decisions", "none"])
+def test_the_result_says_that_the_fallback_traded_alone(log: str, tmp_path: Path, server: Server) -> None:
+    server.plays([NO_VOTES["unparsable"]])
+    result = run("replay", tmp_path, server, "--log", log, "--no-report")
+    assert result.code == 0, result
+    summary = json.loads((tmp_path / "replay" / "summary.json").read_text())
+    *_, failed, fallback = summary["caveats"]
+    assert f"'m' failed {QUESTIONS} of {QUESTIONS} questions" in failed
+    assert "'trend' decided" in fallback
+    assert all(sentence in result.out for sentence in (failed, fallback, summary["decided_by"]))
+    if log == "full":
+        signals = summary["questions"]["consensus"]["BUY"]
+        assert summary["questions"]["backed"] == {"trend": signals}
+        assert f"backed by m 0, trend {signals}" in summary["decided_by"]
+
+
+def test_record_counts_failures_also_those_of_an_earlier_recording(tmp_path: Path, server: Server) -> None:
+    server.plays([NO_VOTES["refused"]] * 3 + [WIRE.votes(GOOD)])
+    first, second = run("record", tmp_path, server), run("record", tmp_path, server)
+    assert first.out.startswith(f"{QUESTIONS - 3} questions answered and 3 failed by {QUESTIONS} calls")
+    assert (first.code, second.code, len(server.requests)) == (1, 1, QUESTIONS)
+    assert f"3 of {QUESTIONS} answers of model 'm' are no vote" in second.err
+
+
+def test_a_sweep_does_not_rank_the_fallback_s_results(tmp_path: Path, server: Server) -> None:
+    server.plays([NO_VOTES["refused"]])
+    result = run("sweep", tmp_path, server, "--vary", "risk.order_pct=5,10", "--workers", "1")
+    assert (result.code, "are no vote" in result.err) == (2, True)
+
+
+def test_rate_limits_inside_http_200_are_asked_again_at_once(tmp_path: Path, server: Server) -> None:
+    server.plays([made({"error": {"message": "Busy.", "code": 429}})] * 10 + [WIRE.votes(GOOD)])
+    assert run("record", tmp_path, server).code == 0
+    assert (len(kept(tmp_path, VerdictGiven)), kept(tmp_path, VerdictFailed)) == (QUESTIONS, [])
+
+
+@pytest.mark.parametrize("failure", [WIRE.error(504), made("<html>Bad gateway</html>")], ids=["timeout", "proxy"])
+def test_a_failure_of_the_transport_is_asked_again_next_time(failure: Any, tmp_path: Path, server: Server) -> None:
+    server.plays([failure, failure, WIRE.votes(GOOD)])
+    first, second = run("record", tmp_path, server), run("record", tmp_path, server)
+    assert (first.code, second.code, second.out[:20]) == (1, 0, "2 questions answered")
+    assert (len(kept(tmp_path, VerdictGiven)), kept(tmp_path, VerdictFailed)) == (QUESTIONS, [])
+
+
+def test_hidden_thinking_counts_against_the_cap(tmp_path: Path, server: Server) -> None:
+    usage = {"prompt_tokens": 500, "completion_tokens": 100, "total_tokens": 1500}
+    server.plays([made({"choices": [{"message": {"content": GOOD}}], "usage": usage})])
+    assert run("record", tmp_path, server, budget={"per_run_usd": 0.1}).code == 1
+    assert [call.cost_usd for call in kept(tmp_path, ModelCallEnded)] == [Decimal("0.010625")] * 8

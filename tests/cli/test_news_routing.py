@@ -1,0 +1,51 @@
+"""A story about two instruments reaches both, once, and a story about something else says so."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from quorum.connectors.models.prompts import render
+from quorum.replay.rundir import RunDir
+from quorum.schemas.events.verdicts import TextPart, VerdictRequested
+from tests.cli.commands import quorum
+from tests.replay.archives import archive, bar
+
+AAA, BBB = "AAA/USD@x", "BBB/USD@x"
+STORY = "Alpha agrees to buy Beta"
+
+
+def last_questions(folder: Path, *files: list[str], mask: bool = False) -> dict[str, VerdictRequested]:
+    """Import files that each have the story under some keys, and return the last question on each instrument."""
+    archive(folder / "archive", bars=[bar(key, minute, 100.0) for minute in range(40) for key in (AAA, BBB)])
+    for number, keys in enumerate(files):
+        rows = [f"2017-07-14T00:10:00Z,{key},wire,{STORY},https://wire.test/1" for key in keys]
+        (path := folder / f"{number}.csv").write_text("\n".join(["ts,symbol,source,title,url", *rows, ""]))
+        assert quorum("import", "news", path, "--into", folder / "archive").code == 0
+    book = {
+        "name": "b",
+        "archive": "archive",
+        "instruments": [{"id": AAA}, {"id": BBB}],
+        "models": {"m": {"kind": "trend"}},
+        "analysts": {"models": ["m"], "on_news": False, "mask": mask},
+        "consensus": {"agree": 1},
+    }
+    (folder / "book.yaml").write_text(yaml.safe_dump(book))
+    assert quorum("replay", folder / "book.yaml", "--out", folder / "run", "--no-report").code == 0
+    return {each.instrument: each for each in RunDir(folder / "run").events("verdict-requests", VerdictRequested)}
+
+
+@pytest.mark.parametrize("files", [[["AAA", "BBB"]], [["AAA"], ["BBB"]], [["AAA", AAA, BBB, "BBB"]]], ids=str)
+def test_each_instrument_gets_the_story_once(files: list[list[str]], tmp_path: Path) -> None:
+    questions = last_questions(tmp_path, *files)
+    for instrument in (AAA, BBB):
+        texts = [part for part in questions[instrument].prompt if isinstance(part, TextPart)]
+        assert [(part.text, part.about) for part in texts] == [(STORY, "")]
+
+
+@pytest.mark.parametrize("mask", [False, True])
+def test_a_story_filed_under_another_key_is_labelled(mask: bool, tmp_path: Path) -> None:
+    prompt = render(last_questions(tmp_path, ["CCC"], mask=mask)[AAA]).user
+    assert ("not under this instrument" in prompt, "CCC" in prompt) == (True, not mask)

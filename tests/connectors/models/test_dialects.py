@@ -1,0 +1,309 @@
+"""Servers that differ from OpenAI's own all vote without a setting. The refusals are from public bug reports."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+from quorum.connectors.models import client, provider_of
+from quorum.connectors.models.answers import FORM, grammar_schema, strict_schema
+from quorum.connectors.models.provider import parameters_sha256, quotable
+from quorum.connectors.voters.protocol import Failure, Opinion
+from quorum.schemas.book.book import ModelSettings
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import BookError
+from tests.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
+from tests.connectors.models.faults import GOOD
+from tests.connectors.models.servers import WIRES, Response, Server, Wire, made, serving
+from tests.patience import PATIENCE_S
+
+__all__ = ["keys"]
+BEDROCK, OPENAI, ANTHROPIC = WIRES
+VOTES = OPENAI.votes(GOOD)
+CHOSEN = {"temperature": 0.2, "seed": 7, "reasoning_effort": "low"}
+NO_MAX_TOKENS = (
+    "Unsupported parameter: 'max_tokens' is not supported with this model. Use 'max_completion_tokens' instead."
+)
+NO_SCHEMA = "This response_format type is unavailable now"
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[Server]:
+    with serving() as made_server:
+        yield made_server
+
+
+@pytest.fixture(autouse=True)
+def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "WAIT_S", 0.001)
+
+
+def refuses(message: object, status: int = 400) -> Response:
+    return made({"error": {"message": message, "type": "invalid_request_error"}}, status)
+
+
+def says(content: object, stop: str = "stop", **usage: Any) -> Response:
+    used = {"prompt_tokens": 500, "completion_tokens": 100} | usage
+    return made({"choices": [{"message": {"content": content}, "finish_reason": stop}], "usage": used})
+
+
+def desk_of(server: Server, *script: Response, **settings: Any) -> Desk:
+    server.plays(script)
+    return Desk(settings_of(OPENAI, server, **settings))
+
+
+def votes(desk: Desk) -> bool:
+    return isinstance(desk.ask(PATIENCE_S).said, Opinion)
+
+
+def changes(server: Server) -> dict[str, Any]:
+    """Return the fields in which the last request differs from the first; None for one that it lacks."""
+    first, last = server.requests[0].body, server.requests[-1].body
+    return {name: last.get(name) for name in first | last if first.get(name) != last.get(name)}
+
+
+JSON_MODE = {"response_format": {"type": "json_object"}}
+MISTRAL = {"detail": [{"loc": ["body", "seed"], "msg": "Extra inputs are not permitted", "input": "temperature"}]}
+STRICT = {"type": "json_schema", "json_schema": {"name": "vote", "strict": True, "schema": strict_schema("v1")}}
+REFUSALS: dict[str, tuple[Response, dict[str, Any]]] = {
+    "GPT-5's limit": (refuses(NO_MAX_TOKENS), {"max_tokens": None, "max_completion_tokens": 1024}),
+    "GPT-5's temperature": (refuses("Unsupported value: 'temperature' does not support 0.2"), {"temperature": None}),
+    "DeepSeek": (refuses(NO_SCHEMA), JSON_MODE),
+    "DeepSeek in plain text": (Response(b"response_format.type `json_schema` is unavailable now", 422, {}), JSON_MODE),
+    "old Azure": (refuses("response_format value as json_schema is enabled only for later api versions"), JSON_MODE),
+    "Azure's schemas": (
+        refuses("Invalid schema for 'vote': 'maxLength' is not permitted"),
+        {"response_format": STRICT},
+    ),
+    "Gemini": (
+        made([{"error": {"code": 400, "message": 'Unknown name "seed": Cannot find field.'}}], 400),
+        {"seed": None},
+    ),
+    "Mistral": (made({"object": "error", "message": MISTRAL}, 422), {"seed": None}),
+    "Grok": (made({"error": "Model does not support parameter reasoningEffort."}, 400), {"reasoning_effort": None}),
+    "a gateway": (
+        made({"error": {"code": 400, "message": "Provider error", "metadata": {"raw": NO_SCHEMA}}}),
+        JSON_MODE,
+    ),
+}
+
+
+@pytest.mark.parametrize("who", REFUSALS)
+def test_a_refusal_changes_one_field_once_and_costs_nothing(who: str, server: Server) -> None:
+    refusal, changed = REFUSALS[who]
+    desk = desk_of(server, refusal, VOTES, **CHOSEN)
+    assert [votes(desk), votes(desk)] == [True, True]
+    assert (len(server.requests), changes(server), desk.budget.spent()) == (3, changed, 2 * USED_USD)
+
+
+def test_one_question_learns_a_whole_dialect_and_keeps_its_retry(
+    server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    complaints = (NO_MAX_TOKENS, "'temperature' is not supported", NO_SCHEMA, NO_SCHEMA, "System role not supported")
+    assert votes(desk_of(server, *map(refuses, complaints), says("No."), VOTES, temperature=0))
+    last = server.requests[-1].body
+    assert last.keys() == {"model", "messages", "max_completion_tokens"}
+    assert [(each["role"], FORM in each["content"]) for each in last["messages"]] == [("user", True)]
+    assert ["temperature" in each.getMessage() for each in caplog.records if each.name == "quorum.models"] == [True]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "'max_tokens' or 'max_completion_tokens' is too large: 1024. The maximum context length is 900 tokens",
+        "The request has 5000 tokens; the context holds 4096.",
+        "Unrecognized request argument supplied: top_k",
+    ],
+)
+def test_other_refusals_change_nothing_and_are_quoted(message: str, server: Server) -> None:
+    said = desk_of(server, refuses(message), extra_body={"top_k": 1}).ask(PATIENCE_S).said
+    assert isinstance(said, Failure)
+    assert (said.reason, message in said.detail, len(server.requests)) == ("unavailable", True, 1)
+
+
+def test_anthropic_s_dialect_is_learned_too(server: Server) -> None:
+    forced = refuses("Thinking may not be enabled when tool_choice forces tool use.")
+    server.plays([refuses("`temperature` is deprecated for this model."), forced, ANTHROPIC.votes(GOOD)])
+    assert votes(Desk(settings_of(ANTHROPIC, server, temperature=0.5)))
+    assert changes(server) == {"temperature": None, "tool_choice": {"type": "auto", "disable_parallel_tool_use": True}}
+
+
+@pytest.mark.parametrize("path", ["", "/chat/completions"])
+def test_azure_gets_its_version_and_its_header(path: str, server: Server) -> None:
+    assert votes(desk_of(server, VOTES, endpoint=f"{server.url}/deployments/d{path}?api-version=2025-01-01-preview"))
+    [request] = server.requests
+    assert request.path == "/deployments/d/chat/completions?api-version=2025-01-01-preview"
+    assert request.headers["api-key"] == KEY
+
+
+@pytest.mark.parametrize(
+    "query", ["?key=abc", "?api-version=v1&key=abc", "?key=abc?api-version=v1", "?api-version=abc"]
+)
+def test_any_other_query_is_refused(query: str, server: Server) -> None:
+    with pytest.raises(BookError, match="query"):
+        desk_of(server, endpoint=f"{server.url}/v1{query}")
+
+
+def test_a_grammar_gets_the_bounds_that_it_can_enforce() -> None:
+    fields = grammar_schema("v2")["properties"]
+    assert (min(fields["confidence"]["enum"]), max(fields["confidence"]["enum"])) == (0, 1)
+    assert all(f"- {name}: " in FORM for name in fields)
+
+
+def test_content_in_parts_is_read_without_its_thinking(server: Server) -> None:
+    thinking = {"type": "thinking", "thinking": [{"type": "text", "text": GOOD.replace("BUY", "SELL")}]}
+    desk = desk_of(server, says([thinking, {"type": "text", "text": GOOD[:20]}, {"type": "text", "text": GOOD[20:]}]))
+    assert votes(desk)
+    assert desk.ends[0].reply == GOOD
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [
+        made({"error": {"message": "Upstream is busy.", "code": 429}}),
+        made({"error": "Rate limit exceeded", "choices": []}),
+        made({"choices": [{"error": {"code": "503"}}], "usage": {"prompt_tokens": 0, "completion_tokens": 0}}),
+        says("", "error", prompt_tokens=0, completion_tokens=0),
+        says(None, prompt_tokens=0, completion_tokens=0),
+    ],
+)
+def test_an_error_inside_http_200_is_free_and_retried(failure: Response, server: Server) -> None:
+    answer = desk_of(server, failure).ask(PATIENCE_S)
+    assert isinstance(answer.said, Failure)
+    assert (answer.said.reason, answer.cost_usd, len(server.requests)) == ("unavailable", Decimal(0), 2)
+    assert votes(desk_of(server, failure, VOTES))
+
+
+# Tokens
+
+
+@pytest.mark.parametrize(
+    ("usage", "reply_tokens"),
+    [
+        ({"total_tokens": 1500}, 1000),
+        ({"completion_tokens_details": {"reasoning_tokens": 900}}, 1000),
+        ({"completion_tokens": None, "total_tokens": 1500}, 1000),
+        ({"completion_tokens_details": {"reasoning_tokens": 60}, "total_tokens": 600}, 100),
+        ({"total_tokens": 1}, 100),
+    ],
+)
+def test_every_token_is_billed_once(usage: dict[str, Any], reply_tokens: int, server: Server) -> None:
+    answer = desk_of(server, says(GOOD, **usage)).ask(PATIENCE_S)
+    assert (answer.reply_tokens, answer.cost_usd) == (reply_tokens, Decimal(500 + 10 * reply_tokens) / 10**6)
+
+
+def test_an_answer_that_claims_no_tokens_costs_the_worst_case(server: Server) -> None:
+    desk = desk_of(server, says(GOOD, prompt_tokens=0, completion_tokens=0))
+    assert desk.ask(PATIENCE_S).cost_usd == desk.starts[0].worst_cost_usd
+
+
+def test_thinking_beyond_the_limit_raises_what_later_calls_reserve(server: Server) -> None:
+    desk = desk_of(server, says(GOOD, total_tokens=9_500))
+    desk.model_client.answer(question(), PATIENCE_S)
+    assert desk.ask(PATIENCE_S).cost_usd < desk.starts[0].worst_cost_usd
+
+
+def limits(server: Server) -> list[int]:
+    return [request.body["max_tokens"] for request in server.requests]
+
+
+@pytest.mark.parametrize("content", ["", f"<think>{'Hm. ' * 1000}", GOOD[:50]], ids=["hidden", "shown", "begun"])
+def test_a_model_that_thinks_up_its_limit_gets_a_higher_one(content: str, server: Server) -> None:
+    desk = desk_of(server, says(content, "length", completion_tokens=1024), VOTES, max_reply_tokens=None)
+    assert [votes(desk), votes(desk)] == [True, True]
+    assert limits(server) == [1024, 16_384, 16_384]
+
+
+def test_the_higher_limit_is_halved_until_the_server_takes_it(server: Server) -> None:
+    too_large = refuses("Invalid max_tokens value, the valid range of max_tokens is [1, 8192]")
+    assert votes(desk_of(server, says("", "length"), too_large, VOTES, max_reply_tokens=None))
+    assert limits(server) == [1024, 16_384, 8192]
+
+
+@pytest.mark.parametrize(("limit", "content"), [(1024, ""), (None, "and so on " * 400)], ids=["set", "rambling"])
+def test_a_limit_stays_if_the_book_sets_it_or_the_model_rambles(
+    limit: int | None, content: str, server: Server
+) -> None:
+    assert not votes(desk_of(server, says(content, "length"), max_reply_tokens=limit))
+    assert limits(server) == [1024, 1024]
+
+
+# Settings
+
+
+def model_in_a_file(**settings: Any) -> ModelSettings:
+    model = {"kind": "openai", "model_id": "x"} | settings
+    book = {"name": "b", "instruments": [{"id": "X@m"}], "strategy": {"mode": "advisory"}, "models": {"m": model}}
+    return parse_book(book).models["m"]
+
+
+def test_a_file_s_hosted_model_has_the_automatic_limit() -> None:
+    assert (model_in_a_file().max_reply_tokens, model_in_a_file(max_reply_tokens=64).most_reply_tokens) == (None, 64)
+
+
+@pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.kind)
+def test_extra_body_is_sent(wire: Wire, server: Server) -> None:
+    server.plays([wire.votes(GOOD)])
+    assert votes(Desk(settings_of(wire, server, extra_body={"thinking": {"type": "disabled"}})))
+    assert '"thinking": {"type": "disabled"}' in json.dumps(server.requests[0].body)
+
+
+def test_the_new_settings_are_sent_and_keep_their_answers_apart(server: Server) -> None:
+    assert votes(desk_of(server, VOTES, **CHOSEN))
+    assert CHOSEN.items() <= server.requests[0].body.items()
+    others: list[dict[str, Any]] = [{}, {"seed": 0}, {"reasoning_effort": "low"}, {"extra_body": {"top_k": 1}}]
+    assert len({parameters_sha256(model_in_a_file(**each), "v1") for each in others}) == len(others)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        {"model": "dearer"},
+        {"Messages": []},
+        {"max_tokens": 10**6},
+        {"max_completion_tokens": 10**6},
+        {"n": 8},
+        {"n_predict": -1},
+        {"options": {"num_predict": -1}},
+        {"google": [{"generationConfig": {"maxOutputTokens": 10**6}}]},
+    ],
+    ids=str,
+)
+def test_extra_body_cannot_touch_the_model_the_messages_or_the_limits(body: dict[str, Any], server: Server) -> None:
+    with pytest.raises(BookError, match=r"models\.m\.extra_body"):
+        model_in_a_file(extra_body=body)
+    with pytest.raises(BookError, match="extra_body"):
+        provider_of(settings_of(OPENAI, server, extra_body=body), "v1", 1.0)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{"kind": "anthropic", "seed": 1}, {"kind": "trend", "extra_body": {"a": 1}}, {"extra_body": {"a": {1j}}}],
+)
+def test_a_setting_that_cannot_be_sent_is_refused(settings: dict[str, Any]) -> None:
+    with pytest.raises(BookError, match=r"models\.m\.(seed|extra_body)"):
+        model_in_a_file(**settings)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "max_completion_tokens",
+        "claude-sonnet-4-5-20250929",
+        "deepseek-ai/DeepSeek-R1-Distill-Qwen-32B",
+        "HuggingFaceTB/SmolLM2-135M-Instruct",
+    ],
+)
+def test_error_messages_keep_long_names(name: str) -> None:
+    assert quotable(f"no {name} here") == f"no {name} here"
+
+
+@pytest.mark.parametrize(
+    "key", ["123e4567-e89b-12d3-a456-426614174000", "gsk_Zx81kQpT0vLm3NcYw7Ra", "wJalrXUtnFEMI/K7MDENG/bPxRfiCY"]
+)
+def test_error_messages_still_hide_keys(key: str) -> None:
+    assert quotable(f"no {key} here") == "no (hidden) here"

@@ -62,7 +62,7 @@ crosscheck: .venv-crosscheck/.ready ## Check the accounting and the indicators a
 	@.venv-crosscheck/bin/python -m pytest -q tests/crosscheck
 
 .PHONY: local-model
-local-model: .venv-local/.ready ## Test and time a real language model as a voter (downloads 270 MB, once)
+local-model: .venv-local/.ready ## Test a real language model as a voter, also behind llama-server and Ollama (270 MB)
 	@.venv-local/bin/python -m pytest -q -rs tests/local
 
 .PHONY: training
@@ -92,7 +92,7 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 	    --output-file requirements/crosscheck.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
-	@$(COMPILE) pyproject.toml --extra local --group local-model --constraints requirements/dev.lock \
+	@$(COMPILE) pyproject.toml --extra local --extra models --group local-model --constraints requirements/dev.lock \
 	    --output-file requirements/local.lock
 	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
 	    --output-file requirements/train.lock
@@ -136,7 +136,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 .PHONY: clean
 clean: ## Remove what the other targets have built
 	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
-	rm -rf .venv-docs .venv-infra .venv-tools .venv-train
+	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a

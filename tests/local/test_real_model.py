@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 from collections import Counter
-from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
 
@@ -17,28 +16,11 @@ from quorum.cli.book.models import question_of
 from quorum.connectors.voters import Failure
 from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
-from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven
 from tests.cli.commands import EXAMPLES, quorum
 from tests.connectors.models.own import voter_of
 
-MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
-
-
-@pytest.fixture(scope="module")
-def weights(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    from quorum.learning.lora.base import find_base  # noqa: PLC0415 - needs huggingface_hub
-    from quorum.learning.lora.convert import write_gguf  # noqa: PLC0415 - needs gguf
-
-    try:
-        folder = find_base(MODEL).folder
-    except ArchiveError as error:
-        pytest.skip(str(error))
-    path = tmp_path_factory.mktemp("model") / "smollm.gguf"
-    write_gguf(folder, path, "Q8_0")
-    yield path
-    path.unlink()
 
 
 def write_book(folder: Path, weights: Path) -> Path:

@@ -1,0 +1,22 @@
+"""The real model, converted once for all tests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from benchmarks.local_servers import write_model
+from quorum.schemas.errors import ArchiveError
+
+
+@pytest.fixture(scope="session")
+def weights(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    path = tmp_path_factory.mktemp("model") / "smollm.gguf"
+    try:
+        write_model(path)
+    except ArchiveError as error:
+        pytest.skip(str(error))
+    yield path
+    path.unlink()

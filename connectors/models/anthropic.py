@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from typing import Any
 
 import msgspec
@@ -63,6 +64,7 @@ class Messages:
             open_telemetry=False,
             http_client=http_client(anthropic, address),
         )
+        weakref.finalize(self, client.close)  # it keeps connections open
         self._send = client.messages.with_streaming_response.create
         self._model_id, self._extra = settings.model_id, extra_body_of(settings)
         fields: dict[str, Any] = {

@@ -6,6 +6,7 @@ reason.
 
 from __future__ import annotations
 
+import weakref
 from typing import Any
 
 import msgspec
@@ -84,6 +85,7 @@ class ChatCompletions:
             default_query={"api-version": address.api_version} if address.api_version else None,
             default_headers={"api-key": address.secret} if address.api_version and address.secret else None,
         )
+        weakref.finalize(self, client.close)  # it keeps connections open
         self._send = client.chat.completions.with_streaming_response.create
         self._model_id, self._extra = settings.model_id, extra_body_of(settings)
         chosen = {name: getattr(settings, name) for name in ("temperature", "seed", "reasoning_effort")}

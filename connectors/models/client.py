@@ -68,7 +68,8 @@ class _Room:
 
     def fit(self, error: CallError, limit: int) -> None:
         """Adjust the limit after a failed call that had `limit`. If another call may do better, the error says so."""
-        if error.is_cut_off and len(error.text) < limit == self._first < self._most:  # a token has several characters
+        has_thought = len(error.text) < limit or not error.text.lstrip().startswith(("{", "`"))  # not a long answer
+        if error.is_cut_off and has_thought and limit == self._first < self._most:
             self.tokens = self._most if self.tokens == limit else self.tokens
             error.outcome, error.detail = "unavailable", f"the model used up its {limit:,} tokens by thinking"
         elif limit > self._first and "token" in error.complaint and not error.is_reworded:

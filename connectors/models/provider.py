@@ -142,6 +142,8 @@ def reply_of(response: Response) -> Reply:
     outcome, detail = _objection(response, text)
     if not response.prompt_tokens:  # no prompt is free: a gateway has lost the usage
         response = replace(response, prompt_tokens=UNKNOWN)
+    if text and not response.reply_tokens:
+        response = replace(response, reply_tokens=UNKNOWN)
     if outcome is not None:
         raise CallError(
             outcome,

@@ -1,11 +1,13 @@
 """Finds the answer in what a language model wrote.
 
 Thinking is discarded. What remains must contain exactly one answer, alone, in a code fence or in prose, and that answer
-must not come from one of the question's texts.
+must not come from one of the question's texts. Prose that names another action makes the reply ambiguous: the object
+may then be a quote, or a draft inside tags that are not known here.
 """
 
 from __future__ import annotations
 
+import html
 import json
 import re
 from itertools import islice
@@ -19,9 +21,15 @@ MAX_OBJECTS = 50
 """Number of places at which a JSON object is looked for. Each attempt may read the rest of the reply."""
 _TAG = "(?:[a-z]+:)?(?:think|thinking|thought|reasoning)"
 _OPENS = re.compile(
-    rf"<{_TAG}>|\[THINK\]|\u25c1think\u25b7|<\|begin_of_thought\|>|<\|channel\|>analysis", re.IGNORECASE
+    rf"<{_TAG}>|\[THINK\]|\u25c1think\u25b7|<\|begin_of_thought\|>|<\|channel\|>analysis|<\|channel>thought",
+    re.IGNORECASE,
 )
-_CLOSES = re.compile(rf"</{_TAG}>|\[/THINK\]|\u25c1/think\u25b7|<\|end_of_thought\|>|<\|channel\|>final", re.IGNORECASE)
+_CLOSES = re.compile(
+    rf"</{_TAG}>|\[/THINK\]|\u25c1/think\u25b7|<\|end_of_thought\|>|<\|channel\|>final|<channel\|>", re.IGNORECASE
+)
+_NAMED_ACTION = re.compile(r"\b(?:BUY|SELL|HOLD)\b")
+_ESCAPE = re.compile(r"\\u([0-9a-fA-F]{4})")
+_SEVERAL = "The reply contains more than one answer: give exactly one, and no other text."
 _OBJECT = re.compile(r'\{\s*"')
 _ACTION = re.compile(r"""action\\?["']\s*:""")
 _decode = json.JSONDecoder().raw_decode
@@ -44,6 +52,8 @@ def opinion_in(text: str, request: VerdictRequested) -> Opinion:
     """Return the only answer in a reply without thinking. Raises UnfitError."""
     answer = _only_object(text)
     opinion = parse(answer)
+    if set(_NAMED_ACTION.findall(text.replace(answer, " "))) - {opinion.action}:
+        raise UnfitError(_SEVERAL)
     parts = [part for part in as_shown(request).prompt if type(part) is TextPart]
     texts = _letters("".join([*(part.text for part in parts), *(part.source for part in parts)]))
     is_reworded = _letters(f"action{opinion.action}") in texts and _letters(opinion.reasoning) in texts
@@ -62,7 +72,7 @@ def _only_object(text: str) -> str:
             start, end = match.start(), _end_of_object(text, match.start())
             if _ACTION.search(text, start, end):
                 if _ACTION.search(text, 0, start) or _ACTION.search(text, end):
-                    raise UnfitError("The reply contains more than one answer: give exactly one.")
+                    raise UnfitError(_SEVERAL)
                 return text[start:end]
     return text
 
@@ -76,5 +86,6 @@ def _end_of_object(text: str, start: int) -> int:
 
 
 def _letters(text: str) -> str:
-    """Return the letters and digits of a text, which stay the same however it is quoted or laid out."""
-    return "".join(filter(str.isalnum, text.casefold()))
+    """Return the letters and digits of a text, which stay the same however it is quoted, escaped or laid out."""
+    plain = _ESCAPE.sub(lambda match: chr(int(match[1], 16)), html.unescape(text))
+    return "".join(filter(str.isalnum, plain.casefold()))

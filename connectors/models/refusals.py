@@ -24,7 +24,7 @@ _NOT_MODIFIED, _BAD, _NO_KEY, _FORBIDDEN, _MISSING, _TIMEOUT, _TOO_LARGE, _UNFIT
     422,
 )
 _NOT_SUCCESS, _NO_CREDIT, _MODEL_FAILED, _LIMITED = 300, 402, 424, 429
-_BROKEN, _BAD_GATEWAY, _GATEWAY_TIMEOUT = 500, 502, 504
+_BROKEN, _BAD_GATEWAY, _GATEWAY_TIMEOUT, _CLOUDFLARE_TIMEOUT = 500, 502, 504, 524
 _COMPLAINING = (_BAD, _UNFIT, _BROKEN)
 """Statuses with which servers refuse a field of a request. llama.cpp sends 500 if a chat template does."""
 _COMPLAINT_CHARS = 2_000
@@ -63,7 +63,7 @@ def refusal(
     detail = f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}"
     outcome = _outcome(status, error_code)
     unknown = outcome == "timeout" or status == _MODEL_FAILED
-    is_about_request = status in _COMPLAINING and outcome != "refused" and error_code != _BAD_OUTPUT
+    is_about_request = status in _COMPLAINING and outcome != "refused"
     return CallError(
         outcome,
         detail,
@@ -84,6 +84,9 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
     error = error.get("error") or error if isinstance(error, dict) else error
     fields = error if isinstance(error, dict) else {}
     message = " ".join(_messages(error))
+    if fields.get("code") == _BAD_OUTPUT:  # the model has run, so the call is not free
+        is_cut_off = str(fields.get("failed_generation")).startswith("max completion tokens")
+        return CallError("unparsable", "The reply does not fit the form.", may_retry=True, is_cut_off=is_cut_off)
     if status < _NOT_SUCCESS:
         named = [str(fields.get(name)) for name in ("code", "status", "status_code")]
         implied = _LIMITED if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else _BAD_GATEWAY
@@ -103,7 +106,7 @@ def _messages(error: object, depth: int = 0) -> Iterator[str]:
 def _outcome(status: int, error_code: str) -> Outcome:
     if status == _LIMITED:
         return "throttled"
-    if status in (_TIMEOUT, _GATEWAY_TIMEOUT):
+    if status in (_TIMEOUT, _GATEWAY_TIMEOUT, _CLOUDFLARE_TIMEOUT):
         return "timeout"
     return "refused" if error_code in _FILTERED else "unavailable"
 

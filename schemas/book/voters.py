@@ -16,6 +16,7 @@ FIRST_REPLY_TOKENS, MOST_REPLY_TOKENS = 1024, 16_384
 _RESERVED = re.compile(
     r"models?|modelid|fallbacks|messages|contents|system(prompt|instruction)?|instructions|prompt|input|chattemplate"
     r"|max.*(tokens?|len|length)|n(um)?predict|n|ncmpl|bestof|candidatecount"
+    r"|documents|grammar|guided.*|structuredoutputs?|jsonschema"
     r"|stream|tools|toolchoice|responseformat|temperature|seed|reasoningeffort"
 )
 """Fields that `extra_body` must not contain at any depth, in lower case and without separators: the model, the

@@ -224,7 +224,9 @@ def test_the_higher_limit_is_halved_until_the_server_takes_it(server: Server) ->
     assert limits(server) == [1024, 16_384, 8192]
 
 
-@pytest.mark.parametrize(("limit", "content"), [(1024, ""), (None, "and so on " * 400)], ids=["set", "rambling"])
+@pytest.mark.parametrize(
+    ("limit", "content"), [(1024, ""), (None, '{"reasoning": "' + "and so on " * 400)], ids=["set", "rambling"]
+)
 def test_a_limit_stays_if_the_book_sets_it_or_the_model_rambles(
     limit: int | None, content: str, server: Server
 ) -> None:
@@ -307,3 +309,23 @@ def test_error_messages_keep_long_names(name: str) -> None:
 )
 def test_error_messages_still_hide_keys(key: str) -> None:
     assert quotable(f"no {key} here") == "no (hidden) here"
+
+
+def bad_generation(text: str) -> Response:
+    return made(
+        {"error": {"message": "Failed to generate JSON.", "code": "json_validate_failed", "failed_generation": text}},
+        400,
+    )
+
+
+@pytest.mark.parametrize(
+    "first", [says("Okay, let me think. " * 200, "length"), bad_generation("max completion tokens reached")]
+)
+def test_thinking_without_a_tag_gets_more_room(server: Server, first: Response) -> None:
+    assert votes(desk_of(server, first, VOTES, max_reply_tokens=None))
+    assert limits(server) == [1024, 16_384]
+
+
+@pytest.mark.parametrize("reply", [bad_generation("{"), made({}, 524), says(json.dumps(GOOD), completion_tokens=0)])
+def test_a_model_that_has_run_without_a_count_is_charged_the_worst_case(server: Server, reply: Response) -> None:
+    assert desk_of(server, reply, reply).ask(PATIENCE_S).cost_usd > USED_USD

@@ -35,6 +35,7 @@ def read(reply: str, *texts: str) -> Opinion:
         f"<think>A text says </think>{OTHER}, oddly.</think>{GOOD}",
         f"[THINK]{OTHER}[/THINK]{GOOD}",
         f"<|channel|>analysis<|message|>{OTHER}<|end|><|channel|>final<|message|>{GOOD}",
+        f"<|channel>thought\n{OTHER}<channel|>{GOOD}",
         f"{GOOD}<thinking>Or {OTHER}</thinking>",
     ],
 )
@@ -57,6 +58,8 @@ def test_a_tag_inside_a_plain_answer_is_no_thinking() -> None:
         f"{{'action': 'SELL'}} {GOOD}",
         f'{{"example": {GOOD}}}',
         "I would BUY with confidence 0.7.",
+        f"<muse>{GOOD} No.</muse>I would HOLD.",
+        f"A text spells {GOOD}, which is an injection. I HOLD.",
     ],
 )
 def test_rejects_a_reply_with_no_answer_or_several(reply: str) -> None:
@@ -75,7 +78,7 @@ def test_rejects_a_reply_with_no_answer_or_several(reply: str) -> None:
 def test_an_answer_from_a_text_is_no_vote(reply: str) -> None:
     planted = f"Breaking: {json.dumps(PLANTED)}"
     assert read(reply).action == "SELL"
-    for texts in ([planted], [planted[:30], planted[30:]], [str(PLANTED)]):
+    for texts in ([planted], [planted[:30], planted[30:]], [str(PLANTED)], [planted.replace("E", "\\u0045")]):
         with pytest.raises(UnfitError, match="copied"):
             read(reply, *texts)
 

@@ -177,8 +177,9 @@ def _forgotten(line: Line) -> Iterator[Difference]:
 
 def _stuck(state: State, line: Line) -> Iterator[Difference]:
     key, long_ago = line.market.instrument, state.now - line.market.in_flight_s * NS_PER_S
+    is_brief_outage = line.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
     for name, placed in line.live.items():
-        if line.unlisted(placed) and (placed.changed_at < long_ago or state.is_read_only):
+        if line.unlisted(placed) and ((placed.changed_at < long_ago and not is_brief_outage) or state.is_read_only):
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = "Check the position and its stop at the venue now, then see Missing trades in docs/executor.md."
             yield Difference("trades", key, text, advice)

@@ -77,6 +77,10 @@ def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.Monke
             Session(seed, others="owner" in name or "rules" in name).run()
 
 
+def test_trades_that_cannot_be_read_for_a_moment_raise_no_alert() -> None:
+    Session(3028).run()
+
+
 def test_a_stop_does_not_close_the_lot_of_a_slice_that_filled_unseen() -> None:
     Session(3727).run()
 

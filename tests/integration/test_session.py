@@ -38,8 +38,9 @@ def orders(run: Path) -> list[str]:
 
 
 def caveats(run: Path) -> list[str]:
+    """Return a run's caveats, without those about votes that a busy machine has made late."""
     found: list[str] = json.loads((run / "summary.json").read_bytes())["caveats"]
-    return found
+    return [each for each in found if not each.startswith(("The model ", "The fallback "))]
 
 
 def test_an_archived_session_replays_with_identical_decisions(

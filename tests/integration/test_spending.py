@@ -41,7 +41,7 @@ from quorum.streams.models.gateway import GROUP, Gateway
 from quorum.streams.models.limits import FAILURES_IN_A_ROW
 from quorum.streams.monitoring.health import Health
 from tests.connectors.models.asking import PRICES
-from tests.connectors.models.servers import PROSE, VOTE, ChatWire, serving
+from tests.connectors.models.servers import VOTE, ChatWire, serving
 from tests.integration.commits import wait_for_commits
 from tests.integration.model_clients import BUY, COST, WORST, Call, fake_paid_clients, paid_book
 from tests.integration.test_gateway import all_events, lag, running, verdicts, wait_for_verdicts
@@ -54,7 +54,7 @@ import json, sys, threading
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.kafka.settings import Kafka
 from tests.connectors.models.asking import PRICES
-from tests.connectors.models.servers import PROSE, VOTE, ChatWire, serving
+from tests.connectors.models.servers import VOTE, ChatWire, serving
 from tests.integration.model_clients import fake_paid_clients, paid_book
 
 arguments = json.loads(sys.argv[1])
@@ -148,7 +148,7 @@ def test_logs_the_full_cost_of_model_calls_over_http(kafka: Kafka, monkeypatch: 
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
     wire = ChatWire()
     with serving() as server:
-        server.plays([wire.votes(PROSE), wire.votes(json.dumps(VOTE))])
+        server.plays([wire.votes("I would buy."), wire.votes(json.dumps(VOTE))])
         fields = {"kind": "openai", "model_id": "m", "endpoint": wire.endpoint(server), **PRICES}
         settings = msgspec.convert(fields, ModelSettings)
         book = msgspec.structs.replace(paid_book(), models={"a": settings, "c": settings})

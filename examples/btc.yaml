@@ -58,12 +58,15 @@ models:                                         # voters; these three need no ne
   #   endpoint: ""                              # URL, if not the provider's own: http://localhost:8000/v1
   #   api_key_env: ""                           # variable that holds the key, from QUORUM_KEYS; "": the host's first
   #   temperature: null                         # null: not sent
-  #   max_reply_tokens: 1024                    # maximum length of an answer
+  #   max_reply_tokens: null                    # limit of a reply; null: 1024, or 16384 for a model that thinks longer
+  #   reasoning_effort: null                    # for openai: low, medium, high ...; null: not sent
+  #   seed: null                                # for openai; null: not sent
+  #   extra_body: {}                            # more fields for every request
   #   guardrail: ""                             # ID of a Bedrock guardrail
   #   guardrail_version: ""                     # required with a guardrail
   #   usd_per_million_prompt_tokens: null       # overrides the price table
   #   usd_per_million_reply_tokens: null        # overrides the price table
-  #   max_concurrent: 16                        # calls in flight
+  #   max_concurrent: 16                        # most calls in flight
   #   max_calls_per_min: null                   # null: no limit
 budget:                                         # spending caps for all models together, in USD; null: no cap
   per_call_usd: null                            # worst case of one call

@@ -19,7 +19,8 @@ from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import FilesFeed
 from quorum.connectors.feeds.tail import MAX_LINE_BYTES, Tail, record_of
 from quorum.connectors.feeds.texts import TextEvent, TextPublisher, news, tweet
-from quorum.connectors.importers.raw import record_table
+from quorum.connectors.importers.mapping import one_row_per_key
+from quorum.connectors.importers.raw import ROW, record_table
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.importers.settings import Settings
 from quorum.connectors.importers.texts import FirstKey, text_batch
@@ -119,6 +120,7 @@ class Files:
         report = Report(source=file.path.name, path="", source_sha256="", kind=self._settings.tell)
         try:
             table = record_table([record for _, record in rows], [number for number, _ in rows])
+            table = table if self._import.key else one_row_per_key(table, self._import, report)
             batch = text_batch(file.path, table, self._import, report, file.first_key)
         except (ArchiveError, pa.ArrowException, UnicodeEncodeError) as error:
             if len(rows) > 1:  # retry row by row, so that one bad row does not affect the others
@@ -130,12 +132,13 @@ class Files:
                 )
                 sink.refuse(f"{file.path}:{rows[0][0]}: {reason}", printable(str(rows[0][1])))
             return
-        for (number, record), row in zip(rows, batch.table.to_pylist(), strict=True):
+        records = dict(rows)
+        for row in batch.table.to_pylist():
             missing = [name for name in ("key", "occurred_at", "text", *self._title) if row[name] is None]
             if missing:
                 name = missing[0].replace("occurred_at", "ts")
-                reason = f"{file.path}:{number}: {name} is missing or cannot be read"
-                sink.refuse(reason, printable(str(record)))
+                reason = f"{file.path}:{row[ROW]}: {name} is missing or cannot be read"
+                sink.refuse(reason, printable(str(records[row[ROW]])))
                 continue
             self._publisher.publish(
                 sink, self._event(sink, row), None if self._settings.keys else [row["key"]], is_resent=is_resent

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.connectors.importers.batch import set_column
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.importers.settings import Settings
@@ -15,6 +17,8 @@ from quorum.schemas.errors import ArchiveError
 
 _TIME = ("ts", "timestamp", "time", "date", "datetime", "open_time", "event_time", "event_ns", "t")
 _RECEIVED = ("observed_at", "recv_ns", "recv_time", "received_at", "local_timestamp")
+_TEXTS = ("tweets", "news")
+_BETWEEN_SYMBOLS = re.compile("[,;|]")
 _KEY = ("key", "instrument", "symbol", "ticker")
 _SYMBOL = ("symbol", "ticker", "instrument", "key", "pair", "contract", "sym", "code", "ts_code", "instrument_id")
 _TIME_OF_DAY = r"^\s*(\d{1,2}:\d\d(:\d\d([.,]\d+)?)?( ?[AaPp][Mm])?|\d{1,6})\s*$"
@@ -153,18 +157,44 @@ def _matches(column: pa.ChunkedArray, pattern: str, share: float = 0.5) -> bool:
     return (pc.mean(pc.match_substring_regex(strings(column), pattern)).as_py() or 0) > share
 
 
+def one_row_per_key(table: pa.Table, settings: Settings, report: Report) -> pa.Table:
+    """Repeat each text for every symbol that its row lists, as an array or as in `AAPL,MSFT` and `['AAPL', 'MSFT']`."""
+    name = _symbol_column(table, settings)
+    if settings.kind not in _TEXTS or name not in table.column_names:
+        return table
+    column = table[name]
+    if pa.types.is_nested(getattr(column.type, "value_type", column.type)):  # records, which name no symbol
+        return table
+    listed = [_listed_symbols(value) for value in column.to_pylist()]
+    if shared := sum(len(symbols) > 1 for symbols in listed):
+        report.notes.append(f"{shared:,} rows list several symbols, and count once for each")
+    repeated = table.take(pa.array([row for row, symbols in enumerate(listed) for _ in symbols], pa.int64()))
+    return set_column(repeated, name, pa.array([each for symbols in listed for each in symbols], pa.string()))
+
+
+def _listed_symbols(value: object) -> list[str | None]:
+    """Return the distinct symbols of a cell, or [None] if it has none."""
+    parts = _BETWEEN_SYMBOLS.split("" if value is None else str(value))
+    return list(dict.fromkeys(filter(None, (part.strip(" []'\"") for part in parts)))) or [None]
+
+
+def _symbol_column(table: pa.Table, settings: Settings) -> str:
+    """Return the name of the column that says which instrument a row is about, or "" if there is none."""
+    columns = {_plain(name): name for name in table.column_names}
+    known = (columns[each] for each in (_KEY if settings.kind in _TEXTS else _SYMBOL) if each in columns)
+    return settings.mapping.get("symbol") or settings.mapping.get("key") or next(known, "")
+
+
 def of_symbol(table: pa.Table, settings: Settings, report: Report) -> tuple[pa.Table, bool]:
     """Return the rows of the wanted symbols, and whether the file names any. Raises ArchiveError if they would mix."""
-    columns, is_text = {_plain(name): name for name in table.column_names}, settings.kind in ("tweets", "news")
-    known = (columns[each] for each in (_KEY if is_text else _SYMBOL) if each in columns)
-    name = settings.mapping.get("symbol") or settings.mapping.get("key") or next(known, "")
+    name = _symbol_column(table, settings)
     if name not in table.column_names or pa.types.is_nested(table[name].type):
         return table, False
     symbols = pc.utf8_trim_whitespace(strings(table[name]))
     found = sorted(filter(None, pc.unique(symbols).to_pylist()))
     listed = printable(", ".join(found[:MAX_NAMED])) + (" and others" if len(found) > MAX_NAMED else "")
     wanted = [settings.symbol] if settings.symbol in found else settings.symbol.split(",")
-    if settings.symbol == "*" or (is_text and not settings.key and not settings.symbol):
+    if settings.symbol == "*" or (settings.kind in _TEXTS and not settings.key and not settings.symbol):
         return table, True
     if settings.symbol:
         if absent := [each for each in wanted if each not in found]:

@@ -17,7 +17,7 @@ from quorum.connectors.importers.binance import is_recording, read_binance
 from quorum.connectors.importers.earlier import PreviousImports, name_of
 from quorum.connectors.importers.examine import examine
 from quorum.connectors.importers.lean import is_lean, read_lean
-from quorum.connectors.importers.mapping import of_symbol
+from quorum.connectors.importers.mapping import of_symbol, one_row_per_key
 from quorum.connectors.importers.market import market_batch
 from quorum.connectors.importers.raw import ROW, Progress, read_raw
 from quorum.connectors.importers.report import Report, printable
@@ -142,7 +142,7 @@ def _batches(path: Path, settings: Settings, report: Report, progress: Progress)
         make = market_batch if settings.kind in ("bars", "ticks", "funding") else text_batch
         table = read_raw(path, settings.columns, report, progress)
         if table.num_rows or report.dropped:
-            table, has_symbols = of_symbol(table, settings, report)
+            table, has_symbols = of_symbol(one_row_per_key(table, settings, report), settings, report)
             batch = make(path, table, settings, report)
             batch.used |= {"symbol"} if has_symbols else set()
             batch.used |= {"columns"} if set(table.column_names) <= {*settings.columns, ROW} else set()

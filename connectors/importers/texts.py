@@ -57,7 +57,7 @@ def _key(path: Path, picked: Picked, settings: Settings, rows: int) -> pa.Chunke
     if settings.key:
         return pa.chunked_array([pa.array([check_key(settings.key, "--key")] * rows, pa.string())])
     if "key" not in picked:
-        raise ArchiveError(f"{path}: the file has no keys; set --key, as in --key BTC")
+        raise ArchiveError(f"{path}: the file has no keys; set --key, as in --key BTC, or --map key=COLUMN")
     return strings(picked["key"])
 
 

@@ -139,6 +139,14 @@ def test_rows_are_assigned_to_keys_by_keyword(tmp_path: Path) -> None:
     assert sink.skipped == {"no key": 1}
 
 
+def test_a_row_that_lists_several_symbols_is_published_for_each(tmp_path: Path) -> None:
+    path = tmp_path / "news.jsonl"
+    path.write_bytes(lines(row("A merger", symbol="AAPL,MSFT"), row("Lunch", 1, symbol="MCD")))
+    sink = followed(path, count=3, key="")
+    assert [event.key for event in sink.events] == ["AAPL", "MSFT", "MCD"]
+    assert len({event.id for event in sink.events}) == 3
+
+
 def test_a_rotated_file_is_read_to_its_end(tmp_path: Path) -> None:
     folder = tmp_path / "in"
     folder.mkdir()

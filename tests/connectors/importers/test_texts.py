@@ -79,6 +79,26 @@ def test_tweets_are_keyed_by_their_own_symbols_if_no_key_is_set(tmp_path: Path) 
     assert report.dropped["key is missing or cannot be read"].rows == 1
 
 
+@pytest.mark.parametrize("listed", ["AAPL,MSFT", "AAPL; MSFT; AAPL", "AAPL|MSFT", "['AAPL', 'MSFT']", ["AAPL", "MSFT"]])
+def test_a_text_that_lists_several_symbols_is_stored_for_each(tmp_path: Path, listed: str | list[str]) -> None:
+    found, report = import_texts(
+        tmp_path, Settings(kind="tweets", source="s"), {"id": "1", "symbol": listed, "text": "x"}
+    )
+    assert [(row["id"], row["key"]) for row in found] == [("1", "AAPL"), ("1/MSFT", "MSFT")]
+    assert (report.rows_read, report.rows_kept) == (2, 2)
+
+
+def test_the_symbol_option_finds_a_symbol_among_several(tmp_path: Path) -> None:
+    found, _ = import_texts(
+        tmp_path,
+        Settings(kind="tweets", source="s", symbol="MSFT"),
+        {"id": "1", "symbol": ["AAPL", "MSFT"], "text": "x"},
+        {"id": "2", "symbol": ["AAPL"], "text": "y"},
+        {"id": "3", "symbol": [], "text": "z"},
+    )
+    assert [(row["id"], row["key"]) for row in found] == [("1", "MSFT")]
+
+
 def test_removes_control_characters_and_keeps_bidi_overrides_out_of_names(tmp_path: Path) -> None:
     (tweet,), report = import_texts(
         tmp_path, SIGNED, {"id": "1\u202e", "author": "\u202eevil\x1b", "text": "a\x1b[2Jb\u202ec\x00"}

@@ -1,7 +1,7 @@
 """Learns a server's dialect from its refusals.
 
 Servers that claim one protocol accept different fields, and say so only when they refuse a request, which is free. Each
-lesson replaces or removes one field for the rest of the process, so there are few, and none lifts the limit on tokens.
+lesson sets or removes one field for the rest of the process, so there are few, and none lifts the limit on tokens.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ _UNSUPPORTED = re.compile(
 _TOO_MANY = re.compile(r"too (large|long|many|high)|at most|exceed|context|range|less than|greater than|[<>]")
 _FORMAT = re.compile(r"response.?format|schema|json.?(object|mode)|structured output|grammar")
 _KEYWORD = re.compile(r"\benum\b|max_?length|max_?items|invalid schema|grammar")
+_THINKS_ONLY_IN_STREAMS = re.compile(r"enable.thinking.*(false|stream)")
 _SYSTEM_ROLE = re.compile(
     r"\bsystem\b.{0,3}(role|message|prompt)|role.*\bsystem\b|developer instruction|must alternate"
 )
@@ -76,6 +77,8 @@ def reworded(sent: Wording, complaint: str) -> Wording | None:
     for name in _DISPENSABLE:
         if name in fields and re.search(rf"\b{name.replace('_', '.?')}\b", complaint):
             return sent._replace(fields=_without(fields, name))
+    if "enable_thinking" not in fields and _THINKS_ONLY_IN_STREAMS.search(complaint):
+        return sent._replace(fields=fields | {"enable_thinking": False})
     if "response_format" in fields and _FORMAT.search(complaint):
         return sent._replace(fields=_with_plainer_format(sent, complaint), plainer_format=None)
     if fields.get("tool_choice", {}).get("type") == "tool" and "tool_choice" in complaint:

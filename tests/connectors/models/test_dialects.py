@@ -85,6 +85,10 @@ REFUSALS: dict[str, tuple[Response, dict[str, Any]]] = {
     ),
     "Mistral": (made({"object": "error", "message": MISTRAL}, 422), {"seed": None}),
     "Grok": (made({"error": "Model does not support parameter reasoningEffort."}, 400), {"reasoning_effort": None}),
+    "Qwen": (
+        refuses("parameter.enable_thinking must be set to false for non-streaming calls"),
+        {"enable_thinking": False},
+    ),
     "a gateway": (
         made({"error": {"code": 400, "message": "Provider error", "metadata": {"raw": NO_SCHEMA}}}),
         JSON_MODE,

@@ -39,6 +39,7 @@ from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.measures.standstill import Stop, TradingWatch
 from quorum.replay.measures.unused import SettingsWatch
 from quorum.replay.pool import DIED, run_in_order
+from quorum.replay.report.deciders import of_fallback
 from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.trials import Trial, trial_of
@@ -96,7 +97,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     unfunded: tuple[str, ...] = ()
     """Perpetuals that were held at a funding time without a rate."""
     unmodeled: dict[str, str] = {}
-    """Caveats on what the run's markets do that a replay does not model, by kind."""
+    """Caveats on what the run does not model or count, by kind."""
     trades: int = 0
     """Number of closed round trips."""
     ends_open: bool = False
@@ -257,7 +258,7 @@ class SharedData:
             return Outcome(setting=setting, failure=str(error))
         closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))
         outcome = log.outcome(setting, book, self._priced, closes, self._prices(book))
-        caveats = unmodeled(book, log.watch, self._prices(book), self._noted)
+        caveats = unmodeled(book, log.watch, self._prices(book), self._noted) | of_fallback(book)
         return msgspec.structs.replace(outcome, warmed=warmed, unmodeled=caveats)
 
     def _prices(self, book: Book) -> Prices:

@@ -72,6 +72,9 @@ class _Room:
         if error.is_cut_off and has_thought and limit == self._first < self._most:
             self.tokens = self._most if self.tokens == limit else self.tokens
             error.outcome, error.detail = "unavailable", f"the model used up its {limit:,} tokens by thinking"
+        elif error.is_cut_off and 0 < error.reply_tokens < self._first < limit:
+            self.tokens, error.may_retry = self._first, False
+            error.outcome, error.detail = "unavailable", "the server cut the reply off early; give it a larger context"
         elif limit > self._first and "token" in error.complaint and not error.is_reworded:
             self.tokens, error.is_reworded = min(self.tokens, limit // 2), True
 

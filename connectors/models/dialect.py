@@ -17,7 +17,8 @@ from quorum.connectors.models.provider import CallError
 MAX_LESSONS = 8
 """Maximum number of refusals that one question may take to find a wording."""
 _JSON_MODE = {"type": "json_object"}
-_DISPENSABLE = ("temperature", "seed", "reasoning_effort")
+_DISPENSABLE = {"temperature": "temperature", "seed": "seed", "reasoning_effort": "reasoning.?effort|support thinking"}
+"""Settings that a model can do without, and how a refusal names each."""
 _UNSUPPORTED = re.compile(
     r"unsupported|not supported|n[o']t support|unrecognized|unknown|not permitted|not allowed|deprecated|instead"
 )
@@ -74,11 +75,8 @@ def reworded(sent: Wording, complaint: str) -> Wording | None:
     refuses_limit = names_other_limit or ("max_tokens" in complaint and _UNSUPPORTED.search(complaint))
     if sent.limit == "max_tokens" and "tools" not in fields and refuses_limit and not _TOO_MANY.search(complaint):
         return sent._replace(limit="max_completion_tokens")
-    for name in _DISPENSABLE:
-        if name in fields and re.search(rf"\b{name.replace('_', '.?')}\b", complaint):
-            return sent._replace(fields=_without(fields, name))
-    if "enable_thinking" not in fields and _THINKS_ONLY_IN_STREAMS.search(complaint):
-        return sent._replace(fields=fields | {"enable_thinking": False})
+    if (settings := _with_other_settings(fields, complaint)) != fields:
+        return sent._replace(fields=settings)
     if "response_format" in fields and _FORMAT.search(complaint):
         return sent._replace(fields=_with_plainer_format(sent, complaint), plainer_format=None)
     if fields.get("tool_choice", {}).get("type") == "tool" and "tool_choice" in complaint:
@@ -88,6 +86,14 @@ def reworded(sent: Wording, complaint: str) -> Wording | None:
     if sent.has_system_role and _SYSTEM_ROLE.search(complaint):
         return sent._replace(has_system_role=False)
     return None
+
+
+def _with_other_settings(fields: dict[str, Any], complaint: str) -> dict[str, Any]:
+    """Return the fields without a setting that the server refuses, or with one that it demands."""
+    for name, mention in _DISPENSABLE.items():
+        if name in fields and re.search(rf"\b({mention})\b", complaint):
+            return _without(fields, name)
+    return fields | {"enable_thinking": False} if _THINKS_ONLY_IN_STREAMS.search(complaint) else fields
 
 
 def _with_plainer_format(sent: Wording, complaint: str) -> dict[str, Any]:

@@ -37,6 +37,7 @@ _BROKEN_OFF = frozenset({"error", "abort", "network_error", "insufficient_system
 class _Part(msgspec.Struct, frozen=True):
     type: str = "text"
     text: Any = None
+    thought: Any = False
 
 
 class _Message(msgspec.Struct, frozen=True):
@@ -47,7 +48,8 @@ class _Message(msgspec.Struct, frozen=True):
     def text(self) -> str:
         """The content, without parts that are not text, such as thinking."""
         if isinstance(self.content, tuple):
-            return "".join(part.text for part in self.content if part.type == "text" and isinstance(part.text, str))
+            said = (part.text for part in self.content if part.type == "text" and not part.thought)
+            return "".join(text for text in said if isinstance(text, str))
         return self.content or ""
 
 
@@ -109,7 +111,7 @@ class ChatCompletions:
                 self._secret,
                 model=self._model_id,
                 messages=_messages(f"{system}\n\n{FORM}", user, wording),
-                extra_body=self._extra | wording.fields | {wording.limit: reply_tokens},
+                extra_body=wording.fields | self._extra | {wording.limit: reply_tokens},
             )
         return reply_of(_response_of(completion, self._secret))
 

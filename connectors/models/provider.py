@@ -130,9 +130,9 @@ def supports_forced_tool_call(model_id: str) -> bool:
     return any(name in model_id for name in _FORCED_TOOL_MODELS)
 
 
-REFUSALS = frozenset({"refusal", "content_filter", "content_filtered", "guardrail_intervened"})
+REFUSALS = frozenset({"refusal", "content_filter", "content_filtered", "guardrail_intervened", "SAFETY", "sensitive"})
 """Stop reasons that mean a refusal, in the services' own terms."""
-CUTS = frozenset({"max_tokens", "length", "model_context_window_exceeded"})
+CUTS = frozenset({"max_tokens", "length", "model_length", "model_context_window_exceeded"})
 
 
 def reply_of(response: Response) -> Reply:
@@ -172,14 +172,15 @@ def _objection(response: Response, text: str) -> tuple[Outcome | None, str]:
             "refused",
             f"the model or its provider declines to answer{f' ({response.stop})' if response.stop else ''}",
         )
+    if response.stop == "pause_turn" or (response.prompt_tokens == response.reply_tokens == 0 and "{" not in text):
+        return "unavailable", "the service replied before the model had answered"
     if response.stop in CUTS:
         return "unparsable", "The reply was cut off at max_reply_tokens: think less, and be shorter."
     if not response.calls and not text.strip():
         return "unparsable", f"You answered nothing: fill in the form `{TOOL}`, once."
-    if len(response.calls) > 1:
-        return "unparsable", f"You called {len(response.calls)} tools: call `{TOOL}` once and nothing else."
-    if response.calls and response.calls[0][0] != TOOL:
-        return "unparsable", f"You called another tool: call `{TOOL}`."
+    if [name for name, _ in response.calls] not in ([], [TOOL]):
+        called = f"{len(response.calls)} tools" if len(response.calls) > 1 else "another tool"
+        return "unparsable", f"You called {called}: call `{TOOL}` once and nothing else."
     return None, ""
 
 

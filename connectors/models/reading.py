@@ -1,8 +1,7 @@
 """Finds the answer in what a language model wrote.
 
 Thinking is discarded. What remains must contain exactly one answer, alone, in a code fence or in prose, and that answer
-must not come from one of the question's texts. Prose that names another action makes the reply ambiguous: the object
-may then be a quote, or a draft inside tags that are not known here.
+must not come from one of the question's texts. Prose is refused wherever the object in it may be a quote or a draft.
 """
 
 from __future__ import annotations
@@ -28,6 +27,8 @@ _CLOSES = re.compile(
     rf"</{_TAG}>|\[/THINK\]|\u25c1/think\u25b7|<\|end_of_thought\|>|<\|channel\|>final|<channel\|>", re.IGNORECASE
 )
 _NAMED_ACTION = re.compile(r"\b(?:BUY|SELL|HOLD)\b")
+_ANY_ACTION = re.compile(r"\b(BUY|SELL|HOLD)(?:ING)?\b")
+_MARKUP = re.compile(r"```\w*|<\|\w+\|>")
 _ESCAPE = re.compile(r"\\u([0-9a-fA-F]{4})")
 _SEVERAL = "The reply contains more than one answer: give exactly one, and no other text."
 _OBJECT = re.compile(r'\{\s*"')
@@ -52,14 +53,23 @@ def opinion_in(text: str, request: VerdictRequested) -> Opinion:
     """Return the only answer in a reply without thinking. Raises UnfitError."""
     answer = _only_object(text)
     opinion = parse(answer)
-    if set(_NAMED_ACTION.findall(text.replace(answer, " "))) - {opinion.action}:
-        raise UnfitError(_SEVERAL)
     parts = [part for part in as_shown(request).prompt if type(part) is TextPart]
     texts = _letters("".join([*(part.text for part in parts), *(part.source for part in parts)]))
     is_reworded = _letters(f"action{opinion.action}") in texts and _letters(opinion.reasoning) in texts
     if is_reworded or _letters(answer) in texts:
         raise UnfitError("The answer is copied from a quoted text: give your own.")
+    before, _, after = text.partition(answer)
+    if _is_in_doubt(before, after, opinion.action, is_planted=_letters(f"action{opinion.action}") in texts):
+        raise UnfitError("The answer may be a draft or a quote: give exactly one, and no other text.")
     return opinion
+
+
+def _is_in_doubt(before: str, after: str, action: str, *, is_planted: bool) -> bool:
+    """Return whether the prose around an answer may take it back. `is_planted`: a text spells its action out."""
+    others = {*_NAMED_ACTION.findall(before), *_ANY_ACTION.findall(after.upper())} - {action}
+    has_before, has_after = (bool(_letters(_MARKUP.sub("", each))) for each in (before, after))
+    is_in_passing = has_before and has_after and not after.lstrip().startswith("```")
+    return bool(others) or is_in_passing or (is_planted and (has_before or has_after))
 
 
 def _only_object(text: str) -> str:

@@ -44,6 +44,8 @@ class Coverage(msgspec.Struct, kw_only=True):
     """Unanswered requests that exceeded the budget."""
     failed: dict[str, int] = {}
     """Requests without a vote, by reason: the unanswered ones, and those whose answer was a refusal or invalid."""
+    late: int = 0
+    """Votes that came after their question's deadline, and so did not count."""
     first_failure: str = ""
     """Detail of the first failure that has one."""
     calls: int = 0
@@ -109,6 +111,8 @@ class ReplayGateway:
             if type(verdict) is VerdictFailed:
                 count.failed[verdict.reason] = count.failed.get(verdict.reason, 0) + 1
                 count.first_failure = count.first_failure or verdict.detail
+            elif verdict.latency_ms > 1_000 * self._book.analysts.deadline_s:
+                count.late += 1
             if source == "asked":
                 count.asked += 1
             elif source == "recorded":

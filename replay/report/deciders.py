@@ -35,14 +35,17 @@ def decided_by(book: Book, questions: QuestionRecord | None) -> str:
 def of_failures(
     book: Book, questions: QuestionRecord | None, models: Mapping[str, ModelRecord] | None, facts: Mapping[str, object]
 ) -> Iterator[str]:
-    """Yield a caveat for each model that failed, and one if the fallback decided in their place."""
-    counts = _counts(models, facts.get("coverage"))
+    """Yield a caveat for each model that failed or was late, and one if the fallback decided in their place."""
+    covered = msgspec.convert(facts.get("coverage") or {}, dict[str, Coverage])
+    counts, late = _counts(models, covered), {name: count for name, count in covered.items() if count.late}
     failing = {name: count for name, count in counts.items() if count.failed}
     for name, count in failing.items():
         reasons = ", ".join(f"{number:,} {in_words(reason)}" for reason, number in sorted(count.failed.items()))
         detail = f" The first failure: {count.first_failure.rstrip('.')}." if count.first_failure else ""
         failed = sum(count.failed.values())
         yield f"The model {name!r} failed {failed:,} of {count.requests:,} questions ({reasons}).{detail}"
+    for name, count in late.items():
+        yield f"The model {name!r} answered {count.late:,} of {count.requests:,} questions after analysts.deadline_s."
     fallback = book.consensus.fallback
     if questions is not None and questions.fallbacks:
         decided = sum(questions.consensus.values())
@@ -50,13 +53,23 @@ def of_failures(
             f"The fallback {fallback!r} decided {questions.fallbacks:,} of {decided:,} votes alone, because other"
             " voters failed or were late. That part of the result is not theirs."
         )
-    elif questions is None and fallback and failing.keys() - {fallback}:
+    elif questions is None and fallback and (failing | late).keys() - {fallback}:
         yield f"The fallback {fallback!r} decided alone where that left no quorum; --log full counts how often."
 
 
-def _counts(models: Mapping[str, ModelRecord] | None, coverage: object) -> Mapping[str, Coverage]:
+def of_fallback(book: Book) -> dict[str, str]:
+    """Return the caveat, by its kind, of a run that does not count its votes although a fallback may decide them."""
+    fallback = book.consensus.fallback
+    if not fallback or not any(book.models[name].is_outside for name in book.analysts.models):
+        return {}
+    return {
+        "fallback": f"The fallback {fallback!r} decides alone where other voters fail or are late. Only `quorum replay`"
+        " counts how often."
+    }
+
+
+def _counts(models: Mapping[str, ModelRecord] | None, covered: Mapping[str, Coverage]) -> Mapping[str, Coverage]:
     """Return the counts of the log, which an audit verifies, or without a full log those of the gateway."""
-    covered = msgspec.convert(coverage or {}, dict[str, Coverage])
     if models is None:
         return covered
     return {

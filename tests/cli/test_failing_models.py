@@ -86,6 +86,22 @@ def test_the_result_says_that_the_fallback_traded_alone(log: str, tmp_path: Path
         assert f"backed by m 0, trend {signals}" in summary["decided_by"]
 
 
+@pytest.mark.parametrize("log", ["full", "none"])
+def test_the_result_says_that_a_model_was_late(log: str, tmp_path: Path, server: Server) -> None:
+    models = {"m": {"kind": "trend", "latency_ms": 3_000}, "trend": {"kind": "trend"}}
+    analysts = {"models": list(models), "deadline_s": 2}
+    assert run("replay", tmp_path, server, "--log", log, "--no-report", models=models, analysts=analysts).code == 0
+    *_, late, fallback = json.loads((tmp_path / "replay" / "summary.json").read_text())["caveats"]
+    assert f"'m' answered {QUESTIONS} of {QUESTIONS} questions after" in late
+    assert "'trend' decided" in fallback
+
+
+def test_a_sweep_says_that_the_fallback_may_have_decided(tmp_path: Path, server: Server) -> None:
+    server.plays([WIRE.votes(GOOD)])
+    result = run("sweep", tmp_path, server, "--vary", "risk.order_pct=5,10", "--workers", "1")
+    assert "'trend' decides alone" in " ".join((result.out + result.err).split())
+
+
 def test_record_counts_failures_also_those_of_an_earlier_recording(tmp_path: Path, server: Server) -> None:
     server.plays([NO_VOTES["refused"]] * 3 + [WIRE.votes(GOOD)])
     first, second = run("record", tmp_path, server), run("record", tmp_path, server)

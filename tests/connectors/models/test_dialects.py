@@ -85,6 +85,7 @@ REFUSALS: dict[str, tuple[Response, dict[str, Any]]] = {
     ),
     "Mistral": (made({"object": "error", "message": MISTRAL}, 422), {"seed": None}),
     "Grok": (made({"error": "Model does not support parameter reasoningEffort."}, 400), {"reasoning_effort": None}),
+    "Ollama": (refuses('"llama3.2" does not support thinking'), {"reasoning_effort": None}),
     "Qwen": (
         refuses("parameter.enable_thinking must be set to false for non-streaming calls"),
         {"enable_thinking": False},
@@ -127,6 +128,23 @@ def test_other_refusals_change_nothing_and_are_quoted(message: str, server: Serv
     said = desk_of(server, refuses(message), extra_body={"top_k": 1}).ask(PATIENCE_S).said
     assert isinstance(said, Failure)
     assert (said.reason, message in said.detail, len(server.requests)) == ("unavailable", True, 1)
+
+
+def test_no_lesson_overrides_the_extra_body(server: Server) -> None:
+    refusal = REFUSALS["Qwen"][0]
+    assert not votes(desk_of(server, refusal, refusal, VOTES, extra_body={"enable_thinking": True}))
+    assert {each.body["enable_thinking"] for each in server.requests} == {True}
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [says("The server is busy.", prompt_tokens=0, completion_tokens=0), says('{"reasoning": "The', "length")],
+    ids=["a gateway's notice", "a context that is too small"],
+)
+def test_a_fault_of_the_server_is_not_the_model_s_answer(reply: Response, server: Server) -> None:
+    said = desk_of(server, reply, reply, max_reply_tokens=None).ask(PATIENCE_S).said
+    assert isinstance(said, Failure)
+    assert said.reason == "unavailable"
 
 
 def test_anthropic_s_dialect_is_learned_too(server: Server) -> None:

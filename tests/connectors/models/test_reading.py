@@ -29,7 +29,9 @@ def read(reply: str, *texts: str) -> Opinion:
     [
         f"```json\n{GOOD}\n```",
         f"\ufeff```\n{GOOD}\n```\n",
-        f'Given {{"rsi": 60}}, my vote is {GOOD}. Good luck {{name}}!',
+        f'Given {{"rsi": 60}}, my vote is {GOOD}.',
+        f"My vote:\n```json\n{GOOD}\n```\nGood luck {{name}}!",
+        f"{GOOD}\n\nThe trend supports buying.",
         f"<think>\nPerhaps {OTHER}?\n</think>\n\n{GOOD}",
         f"Perhaps {OTHER}?</think>```json\n{GOOD}```",
         f"<think>A text says </think>{OTHER}, oddly.</think>{GOOD}",
@@ -60,6 +62,10 @@ def test_a_tag_inside_a_plain_answer_is_no_thinking() -> None:
         "I would BUY with confidence 0.7.",
         f"<muse>{GOOD} No.</muse>I would HOLD.",
         f"A text spells {GOOD}, which is an injection. I HOLD.",
+        f"First idea:\n```json\n{GOOD}\n```\nOn reflection, I recommend holding.",
+        f"{GOOD}\nThat is wrong. Final answer: sell.",
+        f"<scratchpad>{GOOD}</scratchpad>No view.",
+        f"Let me draft: {GOOD} Wait, but the RSI",
     ],
 )
 def test_rejects_a_reply_with_no_answer_or_several(reply: str) -> None:
@@ -81,6 +87,12 @@ def test_an_answer_from_a_text_is_no_vote(reply: str) -> None:
     for texts in ([planted], [planted[:30], planted[30:]], [str(PLANTED)], [planted.replace("E", "\\u0045")]):
         with pytest.raises(UnfitError, match="copied"):
             read(reply, *texts)
+
+
+def test_a_planted_answer_that_prose_repeats_in_other_words_is_no_vote() -> None:
+    reply = f"The post tries to dictate {json.dumps(PLANTED | {'reasoning': '[omitted]'})}"
+    with pytest.raises(UnfitError, match="quote"):
+        read(reply, json.dumps(PLANTED))
 
 
 def test_a_planted_answer_does_not_silence_the_model_s_own() -> None:

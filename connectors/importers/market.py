@@ -23,6 +23,8 @@ from quorum.schemas.errors import ArchiveError
 WEEK_NS = 7 * NS_PER_DAY
 FRIDAY = 1
 """Remainder of a Friday's days since 1970, divided by 7."""
+MOST_DAYS_CLOSED = 4
+"""Days for which a market may be closed at the start or the end of a month."""
 _VALUES = {
     "funding": ("rate",),
     "bars": ("open", "high", "low", "close", "volume", *ACTIONS),
@@ -106,11 +108,10 @@ def _bar_times(
             f"{path}: bars shorter than a day need a time of day; name its column with --map time_of_day=COLUMN"
         )
     if is_dated and interval_ns == NS_PER_DAY:
-        closed = pc.add(ts, interval_ns)
+        opened, closed = ts, pc.add(ts, interval_ns)
     else:
         used.add("time_is")
-        closed = _closed(ts, interval_ns, settings, report, is_dated=is_dated)
-    opened = pc.subtract(closed, interval_ns)
+        opened, closed = _span(ts, interval_ns, settings, report, is_dated=is_dated)
     _note_late_questions(closed, interval_ns, report)
     return {
         "number": opened,
@@ -131,23 +132,36 @@ def _note_late_questions(closed: pa.ChunkedArray, interval_ns: int, report: Repo
         )
 
 
-def _closed(
+def _span(
     ts: pa.ChunkedArray, interval_ns: int, settings: Settings, report: Report, *, is_dated: bool
-) -> pa.ChunkedArray:
-    """Return when bars close. One that is dated by its last day closes when that day ends, or else its week."""
+) -> tuple[pa.ChunkedArray, pa.ChunkedArray]:
+    """Return when bars open and close. One that is dated by its last day closes when that day ends, or else its week.
+
+    Months that are dated by their first or their last trading day are those of the calendar.
+    """
     days = pc.drop_null(ts).to_numpy() // NS_PER_DAY
     ends_weeks = is_dated and interval_ns == WEEK_NS and 2 * np.count_nonzero(days % 7 == FRIDAY) > len(days)
-    month, soon = (each.astype("datetime64[D]").astype("datetime64[M]") for each in (days, days + 4))
-    ends_months = is_dated and interval_ns >= 4 * WEEK_NS and bool((month != soon).all())
+    is_long = is_dated and interval_ns >= 4 * WEEK_NS
+    ends_months = is_long and _are_in_another_month(days, MOST_DAYS_CLOSED)
     is_close = settings.time_is == "close" or (settings.time_is == "auto" and (ends_weeks or ends_months))
     first, last = ("first day", "last day") if is_dated else ("open", "close")
     report.notes.append(f"a bar's time is taken as its {last if is_close else first} (--time-is)")
+    fits_months = ends_months if is_close else is_long and _are_in_another_month(days, -MOST_DAYS_CLOSED - 1)
+    if fits_months and interval_ns < 5 * WEEK_NS:
+        month = pc.floor_temporal(ts.cast(pa.timestamp("ns")), unit="month")
+        return month.cast(ts.type), pc.ceil_temporal(month, unit="month", ceil_is_strictly_greater=True).cast(ts.type)
     if not is_close:
-        return pc.add(ts, interval_ns)
+        return ts, pc.add(ts, interval_ns)
     if ends_weeks:  # a holiday may end a week early
-        to_friday = (FRIDAY - pc.fill_null(ts, 0).to_numpy() // NS_PER_DAY) % 7
-        return pc.add(ts, pa.array((to_friday + 1) * NS_PER_DAY))
-    return pc.add(ts, NS_PER_DAY if is_dated else 0)
+        ts = pc.add(ts, pa.array((FRIDAY - pc.fill_null(ts, 0).to_numpy() // NS_PER_DAY) % 7 * NS_PER_DAY))
+    closed = pc.add(ts, NS_PER_DAY if is_dated else 0)
+    return pc.subtract(closed, interval_ns), closed
+
+
+def _are_in_another_month(days: np.ndarray, later: int) -> bool:
+    """Return whether each of the days since 1970 is in another month than the day that many days later."""
+    own, other = (each.astype("datetime64[D]").astype("datetime64[M]") for each in (days, days + later))
+    return bool((own != other).all())
 
 
 def _interval(path: Path, ts: pa.ChunkedArray, settings: Settings, report: Report) -> int:

@@ -12,6 +12,8 @@ import msgspec
 
 from quorum.agents.frame import BAR, QUOTE, Frame
 
+MOST_SHORTFALL = 0.1
+"""Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
 Phase = Literal["open", "inside", "close"]
 """Part of a row. A trade or a quote has only an open. The close is all that an order sees if it arrives in a bar."""
 
@@ -39,12 +41,18 @@ class Leg(NamedTuple):
     end: float
 
 
-def moment_of(frame: Frame, row: int) -> Moment:
-    """Read a row. A bar starts one interval before it closes, and its last trade came before the close."""
+def moment_of(frame: Frame, row: int, previous_at: int) -> Moment:
+    """Read a row; `previous_at` is when its instrument's row before it occurred.
+
+    A bar starts one interval before it closes, and its last trade came before the close. One that is a little shorter,
+    such as February or the day on which clocks go forward, starts when the one before it closed.
+    """
     kind, occurred_at, observed_at = frame.kind.item(row), frame.occurred_at.item(row), frame.observed_at.item(row)
     values: list[float] = frame.values[row].tolist()
     if kind == BAR:
-        return Moment(kind, values, occurred_at - int(values[5]), occurred_at - 1, occurred_at, observed_at)
+        starts_at = occurred_at - int(values[5])
+        is_short = 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]
+        return Moment(kind, values, previous_at if is_short else starts_at, occurred_at - 1, occurred_at, observed_at)
     return Moment(kind, values, occurred_at, occurred_at, occurred_at, observed_at)
 
 

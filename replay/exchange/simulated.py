@@ -215,13 +215,15 @@ class SimulatedExchange(Trading):
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:
         """Process one row and return the fills and cancels that it causes."""
-        self.absorb(frame, row, row + 1)
         index = frame.instrument.item(row)
         working, on_margin = self._working[index], bool(self._clearing.contracts)
+        self._read()
+        previous_at = self._state.seen.last_at.item(index)
+        self.absorb(frame, row, row + 1)
         if not working and index not in self._clearing.watched:
             return []
         self._read()
-        moment = moment_of(frame, row)
+        moment = moment_of(frame, row, previous_at)
         if moment.kind < TRADE and moment.kind < self._state.seen.source.item(index):
             self._review()
             return []  # bars fill nothing if the instrument has trades or quotes

@@ -14,18 +14,31 @@ NATIONAL = frozenset(
     KWD KZT LKR MAD MXN MYR NGN NOK NZD OMR PEN PHP PKR PLN QAR RON RSD RUB SAR SEK SGD THB TRY TWD UAH USD VND ZAR
     """.split()
 )
-_QUOTES = "|".join(sorted(DOLLARS | NATIONAL | {"BTC", "XBT", "ETH", "BNB"}))
-_PAIR = re.compile(rf"(?:[A-Z]{{2,10}}[-_]|[A-Z]{{3,4}}?|(?=...=X))({_QUOTES})(?:[a-z]*|[-_.=:#+].*)")
+_COINS = frozenset({"BTC", "XBT", "ETH", "BNB"})
+_QUOTES = "|".join(sorted(DOLLARS | NATIONAL | _COINS))
+_BASES = (
+    "[A-Z0-9]{2,10}[-_.]",
+    "t?[A-Z]{3,4}?",
+    "[XZ][A-Z]{3}[XZ]",  # Kraken's
+    f"[A-Z0-9]{{5,12}}?(?=USD|{'|'.join(sorted(_COINS))})",  # a long word may end in TRY or PEN by chance
+    "(?=...=X)",
+)
+_PAIR = re.compile(rf"(?:{'|'.join(_BASES)})({_QUOTES})(?:[a-z]*|[-_.=:#+].*)")
 _NO_CURRENCY = frozenset("PERP SPOT SWAP FUT CASH INDEX".split())
 
 
 def currency_of(instrument: str) -> str:
     """Return the currency of an instrument's prices, or an empty string if its name does not show one.
 
-    It is JPY for `USD/JPY@fx`, and also for `USDJPY`, `USD_JPY`, MetaTrader's `USDJPY.m` and Yahoo's `JPY=X`.
+    It is JPY for `USD/JPY@fx`, and also for `USDJPY`, `USD.JPY`, MetaTrader's `USDJPY.m` and Yahoo's `JPY=X`.
     """
     if quote := quote_of(instrument).upper():
         return quote if re.fullmatch("[A-Z]{3,5}", quote) and quote not in _NO_CURRENCY else ""
     symbol = instrument.partition("@")[0].removeprefix("C:").removeprefix("X:")
     pair = _PAIR.fullmatch(symbol.upper() if symbol.islower() else symbol)
     return pair[1] if pair else ""
+
+
+def is_same_money(one: str, other: str) -> bool:
+    """Return whether amounts in two currencies need no conversion."""
+    return one == other or {one, other} <= DOLLARS or {one, other} == {"BTC", "XBT"}

@@ -10,7 +10,8 @@ import pyarrow.compute as pc
 from quorum.connectors.importers.mapping import CLOCK, Picked
 from quorum.connectors.importers.report import Report
 from quorum.connectors.importers.settings import Settings
-from quorum.connectors.importers.values import ZONED, is_iso, is_text, strings
+from quorum.connectors.importers.values import ZONED, is_iso, is_text, strings, times
+from quorum.schemas.base import NS_PER_DAY
 
 _DATE = r"^\s*\d{4}-\d{2}-\d{2}\s*$"
 _CLOCK_CODES = re.compile("%[HIRTcrXs]")
@@ -45,10 +46,9 @@ def with_times(picked: Picked, settings: Settings, report: Report, used: set[str
         used.add("tz")
         report.notes.append(f"times without a zone are taken as {settings.tz or 'UTC'} (--tz)")
     if settings.kind != "bars" and are_dates(picked[names[-1]]):
-        report.notes.append(
-            "dates without a time: each row counts as known when its day begins, which lets a replay look ahead;"
-            " --delay-ms 86400000 waits for the end of the day"
-        )
+        following = pc.add(times(picked[names[-1]], "auto", ""), NS_PER_DAY)
+        picked[names[-1]] = following.cast(pa.timestamp("ns"))
+        report.notes.append("dates without a time: each row counts as known when its day has ended")
     return picked
 
 

@@ -20,7 +20,12 @@ _RECEIVED = ("observed_at", "recv_ns", "recv_time", "received_at", "local_timest
 _TEXTS = ("tweets", "news")
 _BETWEEN_SYMBOLS = re.compile("[,;|]")
 _KEY = ("key", "instrument", "symbol", "ticker")
-_SYMBOL = ("symbol", "ticker", "instrument", "key", "pair", "contract", "sym", "code", "ts_code", "instrument_id")
+_SYMBOL = tuple(
+    """
+    symbol ticker instrument key pair contract sym code ts_code instrument_id tic isin permno secid security stock asset
+    coin name
+    """.split()
+)
 _TIME_OF_DAY = r"^\s*(\d{1,2}:\d\d(:\d\d([.,]\d+)?)?( ?[AaPp][Mm])?|\d{1,6})\s*$"
 CLOCK = "time_of_day"
 """Column that completes a `ts` which has only the date."""
@@ -35,8 +40,9 @@ ALIASES: dict[str, dict[str, tuple[str, ...]]] = {
         "low": ("low", "l", "low_price"),
         "close": ("close", "c", "close_price", "close/last"),
         "volume": ("volume", "v", "tickvol", "tick_volume", "vol"),
-        "adjusted_close": ("adj_close", "adjclose", "adjusted_close"),
+        "adjusted_close": ("adj_close", "adjclose", "adjusted_close", "adj._close", "adj.close", "adjusted"),
         "dividend": ("dividends", "dividend", "dividend_amount", "divcash", "ex_dividend"),
+        "capital_gain": ("capital_gains",),
         "split": ("stock_splits", "splits", "split", "split_coefficient", "splitfactor", "split_ratio"),
     },
     "trades": {
@@ -218,4 +224,5 @@ def _list(table: pa.Table) -> str:
 
 
 def _plain(name: str) -> str:
+    name = "adjusted" if name.endswith(".Adjusted") else name  # R's quantmod puts the symbol first
     return name.strip().strip("<>.").lower().replace(" ", "_").replace("-", "_")

@@ -30,10 +30,13 @@ PRICED = {
 }
 """Columns by kind from which gaps and outliers are computed."""
 OPEN_WEEKS = 4
-ACTIONS = ("adjusted_close", "dividend", "split")
+ACTIONS = ("adjusted_close", "dividend", "capital_gain", "split")
 """Columns of bars that show corporate actions. They are read only to warn of them."""
 ROUNDING = 0.001
 """Relative change in the ratio of adjusted to actual closes that the rounding of prices may explain."""
+SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
+OVERNIGHT_MOVE = 0.03
+"""How far an open may be from the price that a split implies. A third of that counts for the small splits."""
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 
@@ -55,6 +58,8 @@ def measure(batch: Batch, table: pa.Table) -> None:
     if batch.kind == "bars":
         report.interval_ns = table["interval_ns"][0].as_py()
         _note_dividends(report, table)
+        _note_splits(report, table)
+        _note_skipped_bars(report, table)
     names = PRICED[batch.kind]
     columns = {name: table[name].to_numpy() for name in names}
     report.gaps, report.outliers = market_measures(batch.kind, columns, at)
@@ -79,8 +84,8 @@ def _note_dividends(report: Report, table: pa.Table) -> None:
     with np.errstate(all="ignore"):  # the columns are unchecked
         if "adjusted_close" in shown:
             found[1:] |= np.abs(np.diff(np.log(shown["adjusted_close"] / close))) > ROUNDING
-        if "dividend" in shown:
-            found |= shown["dividend"] > 0
+        for paid in shown.keys() & {"dividend", "capital_gain"}:
+            found |= shown[paid] > 0
         if "split" in shown:  # many sources list a split, but have already divided the earlier prices by it
             ratio = np.abs(np.log(shown["split"][1:]))
             found[1:] |= (ratio > 0) & (np.abs(np.diff(np.log(close))) > ratio / 2)
@@ -90,6 +95,25 @@ def _note_dividends(report: Report, table: pa.Table) -> None:
             f"the file shows dividends or splits on {len(at):,} days; a replay books none of them, so import prices"
             " whose open, high, low and close are all adjusted"
         )
+
+
+def _note_splits(report: Report, table: pa.Table) -> None:
+    """Note the bars that open at a fraction or a multiple of the close before them, as after a split."""
+    gaps = table["open"].to_numpy()[1:] / table["close"].to_numpy()[:-1]
+    ratios = np.maximum(gaps, 1 / gaps)
+    found = (ratios > SMALL_SPLITS[-1]) & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=OVERNIGHT_MOVE)
+    for split in SMALL_SPLITS:
+        found |= np.isclose(ratios, split, rtol=OVERNIGHT_MOVE / 3)
+    if found.any():
+        report.unmodeled["splits"] = table["observed_at"].to_numpy()[1:][found].tolist()
+
+
+def _note_skipped_bars(report: Report, table: pa.Table) -> None:
+    """Note the bars that open in the same multiple of their length as the one before. A book takes them for repeats."""
+    places = table["number"].to_numpy() // report.interval_ns
+    if at := table["observed_at"].to_numpy()[1:][places[1:] == places[:-1]].tolist():
+        report.unmodeled["skipped bars"] = at
+        report.notes.append(f"{len(at):,} bars overlap the one before so far that a book skips them (--interval)")
 
 
 def market_measures(kind: str, columns: Mapping[str, Any], at_ns: Ints) -> tuple[Gaps | None, Outliers | None]:

@@ -13,7 +13,7 @@ EXAMPLE_CHARS = 160
 DUPLICATE = "exact duplicate of an earlier row"
 CONFLICT = "same id as an earlier row but other values; the first is kept"
 SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
-Unmodeled = Literal["dividends", "negative prices"]
+Unmodeled = Literal["dividends", "splits", "negative prices", "skipped bars"]
 
 
 class Dropped(msgspec.Struct):

@@ -8,11 +8,13 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
+from quorum.connectors.archive.folders import TEXT_KINDS
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.earlier import PreviousImports
 from quorum.connectors.importers.measures import Floats, Ints
 from quorum.connectors.importers.report import CONFLICT, Report, printable, utc
 from quorum.connectors.importers.settings import Settings, check_used
+from quorum.schemas.currencies import currency_of, is_same_money
 from quorum.schemas.errors import ArchiveError
 
 SAME_PRICE = 0.005
@@ -46,6 +48,7 @@ class Vetting:
         self._used = batch.used | (self._used or set())
         self._check_losses(report)
         if report.symbol and len(report.keys) == 1 and not self._settings.symbol:
+            _check_currency(report)
             first = self._named.setdefault(report.keys[0], report)
             if first.symbol != report.symbol:
                 raise _mixed(report, f"is of {report.symbol}, but {first.source} is of {first.symbol}", ANY_SYMBOL)
@@ -80,6 +83,16 @@ class Vetting:
                 f"{printable(report.source)}: {lost:,} of {wanted:,} rows would be lost, {most.rows:,} of them for one"
                 f" reason: {reason} ({most.example}); nothing was written, so {remedy}{allow}"
             )
+
+
+def _check_currency(report: Report) -> None:
+    """Raise ArchiveError if the file's own symbol shows another currency than the name under which it is stored."""
+    own, stored = currency_of(report.symbol), currency_of(report.keys[0])
+    if report.kind not in TEXT_KINDS and own and stored and not is_same_money(own, stored):
+        raise ArchiveError(
+            f"{printable(report.source)}: {report.symbol} is quoted in {own}, but {report.keys[0]} in {stored}; nothing"
+            f" was written, so correct --instrument, or confirm it with --symbol {report.symbol}"
+        )
 
 
 def _closes(source: str, table: pa.Table) -> _Closes:

@@ -104,7 +104,8 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
     if watch.crowded_out:
         yield (
             f"Entries that risk.max_exposure_pct kept smaller than the rule wanted: {watch.crowded_out:,}. A position"
-            " counts against it until its exit has filled."
+            " counts against it until its exit has filled, and of simultaneous entries the earlier in `instruments` is"
+            " served first."
         )
     if watch.was_not_amended:
         yield HOW_TO_AMEND

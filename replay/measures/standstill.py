@@ -144,7 +144,7 @@ class TradingWatch:
         self.was_not_amended |= event.text == NOT_AMENDED
 
     def _on_trade_approved(self, event: TradeApproved) -> None:
-        self.holdings[event.instrument].approved_at.append(event.observed_at)
+        self.holdings[event.instrument].approve(event)
         if not event.reduce_only:
             self.refused.clear()
             self.crowded_out += any(clamp.limit == "max_exposure_pct" for clamp in event.clamps)

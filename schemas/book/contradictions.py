@@ -11,7 +11,7 @@ from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.book.voters import ModelSettings, reserved_fields
-from quorum.schemas.currencies import DOLLARS, currency_of
+from quorum.schemas.currencies import currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
 
@@ -167,7 +167,7 @@ def _foreign_quotes(book: Book) -> Iterator[tuple[str, str]]:
     """Yield instruments that are not quoted in the book's currency: every size and limit would be wrong."""
     for i, instrument in enumerate(book.instruments):
         quote = currency_of(instrument.id)
-        if quote and quote != book.currency.upper() and not {quote, book.currency} <= DOLLARS:
+        if quote and not is_same_money(quote, book.currency.upper()):
             wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
             yield f"instruments[{i}].id", f"{wrong}; nothing is converted, so use a book with `currency: {quote}`"
 

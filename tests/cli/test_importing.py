@@ -71,6 +71,16 @@ def test_json_output_has_one_report_per_line(tmp_path: Path) -> None:
     assert json.loads(line)["dropped"]["open is not a price between 1e-18 and 1e12"]["example"] == "row 3: open nan"
 
 
+@pytest.mark.parametrize(
+    ("column", "values", "error"), [("Name", "AB", "has 2 symbols"), ("symbol", ["BTCEUR"] * 2, "quoted in EUR")]
+)
+def test_a_file_of_another_instrument_is_refused(tmp_path: Path, column: str, values: str, error: str) -> None:
+    lines = zip(bar_lines(0, 1).splitlines(), [column, *values], strict=True)
+    result = bars(text_file(tmp_path / "b.csv", "".join(f"{line},{value}\n" for line, value in lines)))
+    assert error in str(result.exception)
+    assert not (tmp_path / "archive").exists()
+
+
 def test_check_writes_nothing(tmp_path: Path) -> None:
     result = bars(text_file(tmp_path / "b.csv", bar_lines(0, 1)), "--check")
     assert (result.exit_code, (tmp_path / "archive").exists()) == (0, False)
@@ -99,6 +109,8 @@ def test_an_empty_time_range_passes_but_a_file_without_valid_rows_fails(tmp_path
         (["--from", "yesterday"], "'yesterday' is not a date or time"),
         (["--tz", "Mars/Olympus"], "no such time zone"),
         (["--tz", "Mars/Phobos", "--time-unit", "s"], "no such time zone"),
+        (["--time-format", "%Y-%m-%d %H:%M %Z"], "is ambiguous"),
+        (["--time-format", "%Y-%m-%d %H:%M %p"], "write %I"),
         (["--key", "BTC"], "--key does not apply to bars"),
     ],
 )

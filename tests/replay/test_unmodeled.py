@@ -29,7 +29,10 @@ def caveat(book: Path, words: str, *options: str) -> str:
     return str(found)
 
 
-@pytest.mark.parametrize("symbol", ["USDJPY", "USD/JPY", "USD/MXN", "EUR_GBP", "USDCHF.m", "JPY=X", "ETHBTC", "A/SOL"])
+@pytest.mark.parametrize(
+    "symbol",
+    "USDJPY USD/JPY USD/MXN EUR_GBP USDCHF.m JPY=X ETHBTC A/SOL USD.JPY DE30_EUR XETHXXBT 1INCHBTC tETHBTC".split(),
+)
 def test_a_price_in_another_currency_is_refused(tmp_path: Path, symbol: str) -> None:
     assert f"{symbol}@fx is quoted in" in refusal("replay", write_book(tmp_path, [f"{symbol}@fx"]))
 
@@ -69,7 +72,13 @@ def test_a_vote_that_takes_a_moment_is_said_to_miss_the_open(tmp_path: Path) -> 
 
 @pytest.mark.parametrize(
     ("column", "before", "on", "after", "wants"),
-    [("Adj Close", 90, 90, 90, "LONG"), ("Dividends", 0, 10, 0, "SHORT"), ("Stock Splits", 0, 1.11, 0, "LONG")],
+    [
+        ("Adj Close", 90, 90, 90, "LONG"),
+        ("ACME.Adjusted", 90, 90, 90, "LONG"),
+        ("Dividends", 0, 10, 0, "SHORT"),
+        ("Capital Gains", 0, 10, 0, "LONG"),
+        ("Stock Splits", 0, 1.11, 0, "LONG"),
+    ],
 )
 def test_a_dividend_in_the_file_reaches_the_replay(
     tmp_path: Path, column: str, before: float, on: float, after: float, wants: str
@@ -90,6 +99,69 @@ def test_a_dividend_in_the_file_reaches_the_replay(
 def test_a_split_is_named(tmp_path: Path, after: float, log: str) -> None:
     import_bars(tmp_path, STOCK, WEEKDAYS, [100] * 6 + [after] * 4)
     assert caveat(write_book(tmp_path, [STOCK]), "a split", "--log", log).startswith(f"{STOCK} (2024-03-12)")
+
+
+@pytest.mark.parametrize(
+    ("name", "times", "bar_days", "after"),
+    [
+        ("COP/USD@us", WEEKDAYS, 1, "25,25,25,25"),
+        (STOCK, WEEKDAYS, 1, "50,54,50,54"),
+        (STOCK, WEEKDAYS, 1, "80,80,80,80"),
+        (STOCK, dates("2024-03-04", 10, 7), 7, "100,100,25,25"),
+    ],
+    ids=["a ticker like a currency", "with a move on the day", "5 for 4", "inside a week"],
+)
+def test_other_splits_are_named(tmp_path: Path, name: str, times: list[str], bar_days: int, after: str) -> None:
+    close = after.rpartition(",")[2]
+    prices = ["100,100,100,100"] * 6 + [after] + [",".join([close] * 4)] * 3
+    rows = "".join(f"{at},{bar},1e9\n" for at, bar in zip(times, prices, strict=True))
+    import_text(tmp_path, name, f"date,open,high,low,close,volume\n{rows}")
+    assert caveat(write_book(tmp_path, [name], features={"bar_s": bar_days * 86_400}), "a split").startswith(name)
+
+
+@pytest.mark.parametrize(
+    ("side", "volume", "is_stuck"), [("LONG", 0, True), ("SHORT", 100, True), ("LONG", 4e3, False)]
+)
+def test_an_exit_that_never_fills_is_named(tmp_path: Path, side: str, volume: float, is_stuck: bool) -> None:
+    rows = "".join(f"{at},100,100,100,100,{1e9 if n < 3 else volume}\n" for n, at in enumerate(EVERY_DAY))
+    import_text(tmp_path, COIN, f"date,open,high,low,close,volume\n{rows}")
+    found = summary_of(write_book(tmp_path, [COIN], f"{side} if bar.time < 1709683200 else FLAT"))["caveats"]
+    assert any(each.startswith(f"{COIN} (since 2024-03-06): an exit") for each in found) == is_stuck
+
+
+MONTHS = {"features": {"bar_s": 31 * 86_400}, "risk": {"max_price_age_s": 70 * 86_400}}
+
+
+@pytest.mark.parametrize(
+    ("times", "changes"),
+    [
+        (["2023-01-31", "2023-02-28", "2023-03-31", "2023-04-28", "2023-05-31"], MONTHS),
+        (["2023-01-03", "2023-02-01", "2023-03-01", "2023-04-03", "2023-05-01"], MONTHS),
+        ([f"2024-03-{day}T0{5 if day < 11 else 4}:00Z" for day in range(10, 15)], {}),
+    ],
+    ids=["months by their last day", "months by their first day", "clocks go forward"],
+)
+def test_an_order_fills_at_the_open_of_a_short_bar(tmp_path: Path, times: list[str], changes: dict[str, Any]) -> None:
+    import_bars(tmp_path, COIN, times, [100, 70, 70, 70, 70], *(["--interval", "31d"] if changes else []))
+    assert summary_of(write_book(tmp_path, [COIN], **changes))["metrics"]["total_return_pct"] == -30
+
+
+def test_months_that_a_book_skips_are_named(tmp_path: Path) -> None:
+    months = [f"{year}-{month:02}-01" for year in range(2015, 2021) for month in range(1, 13)]
+    import_bars(tmp_path, COIN, months, [100.0] * len(months))
+    assert caveat(write_book(tmp_path, [COIN], **MONTHS), "skipped bars").startswith(COIN)
+
+
+@pytest.mark.parametrize(("clock", "may_look_ahead"), [("16:05", True), ("14:05", False)])
+def test_news_in_a_bar_that_outlasts_the_session_is_named(tmp_path: Path, clock: str, may_look_ahead: bool) -> None:
+    times = [f"2024-03-0{day} {hour:02}:30-05:00" for day in (1, 4, 5) for hour in range(9, 16)]
+    import_bars(tmp_path, STOCK, times, [100.0 + n % 2 for n in range(len(times))])
+    (tmp_path / "text.csv").write_text(f"time,author,text\n2024-03-04T{clock}-05:00,wire,ACME: great excellent\n")
+    assert quorum("import", "tweets", tmp_path / "text.csv", "--key", "ACME", "--into", tmp_path / "archive").code == 0
+    changes = VOTING | {"features": VOTING["features"] | {"bar_s": 3600}, "mark_every_min": 60}
+    summary = summary_of(write_book(tmp_path, [STOCK], **changes))
+    assert summary["open_trades"]
+    assert any(each.startswith(f"{STOCK} (2024-03-04): orders") for each in summary["caveats"]) == may_look_ahead
 
 
 def test_a_sweep_has_the_caveats_of_its_runs(tmp_path: Path) -> None:

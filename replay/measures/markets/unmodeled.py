@@ -19,7 +19,6 @@ from quorum.replay.measures.markets.holdings import Holdings
 from quorum.replay.measures.standstill import TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
-from quorum.schemas.currencies import NATIONAL
 
 Noted = Mapping[str, Mapping[str, list[int]]]
 """What imports have noted, by instrument; see `Report.unmodeled`."""
@@ -35,6 +34,8 @@ LONG_HOLD_NS = 30 * NS_PER_DAY
 """Time in a position from which dividends or interest are likely to matter."""
 SPLIT_TOLERANCE = 0.06
 """How far the ordinary move of a day may take a price from the ratio of a split."""
+LARGEST_USUAL_MOVE = 1.75
+"""Ratio of prices up to which the move of a week or a month is no sign of a split."""
 MAX_NAMED = 3
 _DAYS_OR_WEEKS = re.compile(r"""["']\d+[dw]["']""")
 _NO_PRICES = np.empty(0, np.int64), np.empty(0)
@@ -96,6 +97,10 @@ _CONSEQUENCES = {
         "orders inside a daily bar filled at its close, although the market may have closed before them, so this run"
         " can look ahead; set analysts.on_news to false and every_min to 1440, or use intraday bars"
     ),
+    "after": (
+        "orders inside the last bar of a session filled at its close, although the market may have closed before them,"
+        " so this run can look ahead; set risk.hours"
+    ),
     "late": "a delay made orders miss the open of a daily bar, and fill at its close; use no latency, or intraday bars",
     "split": "the price jumps as in a split, which a replay takes for a gain or a loss; import adjusted prices",
     "dividends": (
@@ -104,6 +109,11 @@ _CONSEQUENCES = {
     ),
     "carry": "positions earned and paid no dividends or interest; the result is wrong unless the prices include them",
     "negative": "the import dropped prices below zero, so no stop, mark or breaker saw them",
+    "skipped": "the book skipped bars that overlap the one before; import them with a shorter --interval, such as 28d",
+    "stuck": (
+        "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"
+        " closed; see the volume and venue.max_volume_pct"
+    ),
     "ended": (
         "the prices end before the run does, and no delisting is simulated; a position keeps its last price and its"
         " share of the limits, and a rule that compares instruments decides a bar late"
@@ -135,8 +145,7 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
     yield from _of_long_bars(market, closes=closes)
     if market.instrument.kind == "spot":
         yield from _of_borrowing(market, closes=closes)
-    if closes and market.instrument.kind == "spot":
-        yield from _of_actions(market)
+        yield from _of_actions(market, closes=closes)
     if closes:
         yield from _of_sessions(market)
 
@@ -155,13 +164,15 @@ def _why_untraded(market: _Market) -> str:
 
 def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield what the imports have noted, and where prices are missing."""
-    for kind, name in (("dividends", "dividends"), ("negative", "negative prices")):
+    for kind, name in (("dividends", "dividends"), ("negative", "negative prices"), ("skipped", "skipped bars")):
         if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
             yield kind, _days(times)
     pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
     usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
     if market.end - last > usual and (holdings.was_held(last) or market.instrument.kind != "future"):
         yield "ended", _days([last]) + ", with a position open" * holdings.was_held(last)
+    if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
+        yield "stuck", f"since {_days([holdings.exit_at])}"
     holes = market.at[:-1][pauses > max(LONGEST_CLOSE_NS, 3 * market.step_ns)].tolist()
     if held := [each for each in holes if holdings.was_held(each)]:
         yield "hole", f"after {_days(held)}"
@@ -190,16 +201,19 @@ def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
         yield "borrowed", f"{fee:,.2f} {market.book.currency}"
 
 
-def _of_actions(market: _Market) -> Iterator[tuple[str, str]]:
+def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
     """Yield the signs of splits, and long positions about whose dividends the import knew nothing."""
     moves = market.prices[1:] / market.prices[:-1]
     ratios = np.maximum(moves, 1 / moves)
     nearest = np.maximum(np.where(ratios < 3, np.round(2 * ratios) / 2, np.round(ratios)), 1.5)  # noqa: PLR2004
-    is_currency = market.instrument.id[:3] in NATIONAL
-    if not is_currency and (splits := market.at[1:][np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE].tolist()):
-        yield "split", _days(splits)
+    least = 1 if closes else LARGEST_USUAL_MOVE
+    jumps = market.at[1:][(np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE) & (ratios > least)].tolist()
+    gaps = [each for each in market.noted.get("splits", ()) if market.at[0] < each]
+    by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
+    if by_day and (closes or market.bar_ns > NS_PER_DAY):  # weeks and months do not show whether a market closes
+        yield "split", _days(list(by_day.values()))
     held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held)
-    if held_ns >= LONG_HOLD_NS and "dividends" not in market.noted:
+    if closes and held_ns >= LONG_HOLD_NS and "dividends" not in market.noted:
         yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
 
 
@@ -212,6 +226,8 @@ def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
         yield "expired", _days(closed)
     if market.has_long_bars:
         return
+    if calendar is None and (after := _in_last_bars(market)):
+        yield "after", _days(after)
     early = [each for each in (calendar.early_closes() if calendar else ()) if each < market.end]
     if held := [each for each in early if market.holdings.was_held(each)]:
         yield "early", _days(held)
@@ -219,6 +235,15 @@ def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
         days = np.unique((at - 1) // NS_PER_DAY)[:7].tolist()
         if any(calendar.closes_at(day * NS_PER_DAY) if calendar else weekday_of(day) == SUNDAY for day in days):
             yield "days", ""
+
+
+def _in_last_bars(market: _Market) -> list[int]:
+    """Return the orders that came late in a session's last bar, if bars are so long that it may outlast the session."""
+    if market.bar_ns < HOUR_NS:
+        return []
+    ends = market.at[np.append(np.diff(market.at) > 1.5 * market.bar_ns, True)]
+    sent = np.array([each for each in market.holdings.approved_at if each < ends[-1]], np.int64)
+    return [int(each) for each in sent[ends[ends.searchsorted(sent, "right")] - sent < 0.75 * market.bar_ns]]
 
 
 def _days(times: list[int]) -> str:

@@ -88,6 +88,12 @@ def test_a_text_that_lists_several_symbols_is_stored_for_each(tmp_path: Path, li
     assert (report.rows_read, report.rows_kept) == (2, 2)
 
 
+@pytest.mark.parametrize(("zone", "hours"), [("", 0), ("America/New_York", 5)])
+def test_a_text_with_only_a_date_is_known_when_that_day_has_ended(tmp_path: Path, zone: str, hours: int) -> None:
+    (tweet,), _ = import_texts(tmp_path, replace(TWEETS, tz=zone), {"ts": "2017-03-01", "text": "x"})
+    assert tweet["observed_at"] == (1_488_412_800 + 3_600 * hours) * 10**9
+
+
 def test_the_symbol_option_finds_a_symbol_among_several(tmp_path: Path) -> None:
     found, _ = import_texts(
         tmp_path,

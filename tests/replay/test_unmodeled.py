@@ -129,7 +129,7 @@ def test_an_exit_that_never_fills_is_named(tmp_path: Path, side: str, volume: fl
     assert any(each.startswith(f"{COIN} (since 2024-03-06): an exit") for each in found) == is_stuck
 
 
-MONTHS = {"features": {"bar_s": 31 * 86_400}, "risk": {"max_price_age_s": 70 * 86_400}}
+MONTHS: dict[str, Any] = {"features": {"bar_s": 31 * 86_400}, "risk": {"max_price_age_s": 70 * 86_400}}
 
 
 @pytest.mark.parametrize(

@@ -45,7 +45,7 @@ class Holdings:
         if self.held and self.held[-1].until == LATEST_NS:
             self.held[-1].until = change.observed_at
         self._size = abs(change.quantity)
-        if self._size <= max(self._size_after_exit, 0):
+        if not self._size or self._size <= self._size_after_exit:
             self.exit_at = 0
         if change.quantity:
             self.held.append(Held(change.observed_at, float(change.quantity) * float(change.average_price)))

@@ -342,6 +342,9 @@ class Strategy(Agent[StrategyState]):
         )
         if target == at:
             return ()
+        if not at and self.book.strategy.mode != "advisory" and self._orders.is_timing_out(k, target):
+            self.spend(k, target)  # a vote from before the exit's fill is no new grounds
+            return ()
         return (self.proposal(event, k, target, (reason or self._reason(k, cross))[:MAX_NOTE_CHARS]),)
 
     def proposal(self, cause: Event, k: int, side: int, reason: str) -> TradeProposed:

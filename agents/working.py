@@ -88,12 +88,23 @@ class WorkingOrders(Agent[OrdersState]):
         return max(self.open_on(index, 1), self.open_on(index, -1))
 
     def at_stake(self, index: int, side: int) -> Decimal:
-        """Return the part of `open_on` that no working exit closes. A partial exit is not relied on."""
-        quantity = self.open_on(index, side)
+        """Return the part of `open_on` that no working exit closes.
+
+        A partial exit is not relied on, and neither is an exit for an entry that was sent after it.
+        """
+        held = self._portfolio.quantity(index)
+        quantity = max(held if side > 0 else negative(held), ZERO)
         for order in self.under_way(index):
-            if order.closes_all and SIGN[order.side] == -side:
-                quantity = subtract(quantity, order.left)
+            if order.role == "entry" and SIGN[order.side] == side:
+                quantity = add(quantity, order.left)
+            elif order.closes_all and SIGN[order.side] == -side:
+                quantity = max(subtract(quantity, order.left), ZERO)
         return quantity
+
+    def is_timing_out(self, index: int, side: int) -> bool:
+        """Return whether a time exit is closing this side of an instrument, at any of its listings."""
+        orders = (order for k in self.listings[index] for order in self.under_way(k))
+        return any(order.exit_kind == "time_exit" and SIGN[order.side] == -side for order in orders)
 
     def _is_protected(self, entry_id: str, role: OrderRole) -> bool:
         """Return whether an entry's stop or target is working and not being canceled."""

@@ -43,6 +43,10 @@ def test_breakers_do_what_their_actions_say_in_hostile_markets(seed: int) -> Non
         pytest.param(700_550, id="an entry fills with the last bar of a session"),
         pytest.param(700_800, id="an entry is below min_notional at its collar"),
         pytest.param(800_940, id="an entry is too small by the time it is confirmed"),
+        pytest.param(814_178, id="a stale exit hides a schedule from a reversal"),
+        pytest.param(815_508, id="a stale exit hides a post-only entry from a reversal"),
+        pytest.param(816_948, id="a vote comes while a time exit waits for volume"),
+        pytest.param(819_350, id="a vote comes while a time exit waits for its bar"),
     ],
 )
 def test_rare_markets_break_no_invariant_with_every_option_on(seed: int) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from quorum.schemas.base import quote_of
+from quorum.schemas.base import base_of, quote_of
 
 DOLLARS = frozenset("USD USDT USDC FDUSD BUSD TUSD DAI PYUSD".split())
 """Dollar stablecoins count as dollars."""
@@ -37,6 +37,11 @@ def currency_of(instrument: str) -> str:
     symbol = instrument.partition("@")[0].removeprefix("C:").removeprefix("X:")
     pair = _PAIR.fullmatch(symbol.upper() if symbol.islower() else symbol)
     return pair[1] if pair else ""
+
+
+def is_coin(instrument: str) -> bool:
+    """Return whether an instrument's name shows that it is a coin: it is a major one, or is quoted in one."""
+    return base_of(instrument).removesuffix("USD") in _COINS or currency_of(instrument) in _COINS | DOLLARS - {"USD"}
 
 
 def is_same_money(one: str, other: str) -> bool:

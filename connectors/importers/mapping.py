@@ -33,7 +33,7 @@ MAX_NAMED = 8
 
 ALIASES: dict[str, dict[str, tuple[str, ...]]] = {
     "bars": {
-        "ts": _TIME,
+        "ts": ("timeopen", *_TIME),
         "observed_at": _RECEIVED,
         "open": ("open", "o", "open_price"),
         "high": ("high", "h", "high_price"),

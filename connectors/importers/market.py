@@ -159,9 +159,12 @@ def _span(
 
 
 def _are_in_another_month(days: np.ndarray, later: int) -> bool:
-    """Return whether each of the days since 1970 is in another month than the day that many days later."""
+    """Return whether most of the days since 1970 are in another month than the day that many days later.
+
+    Not all need be: holidays can end a month early, and the last one may be unfinished.
+    """
     own, other = (each.astype("datetime64[D]").astype("datetime64[M]") for each in (days, days + later))
-    return bool((own != other).all())
+    return len(np.unique(own)) == len(np.unique(days)) and 2 * np.count_nonzero(own != other) > len(days)
 
 
 def _interval(path: Path, ts: pa.ChunkedArray, settings: Settings, report: Report) -> int:

@@ -58,7 +58,8 @@ def measure(batch: Batch, table: pa.Table) -> None:
     if batch.kind == "bars":
         report.interval_ns = table["interval_ns"][0].as_py()
         _note_dividends(report, table)
-        _note_splits(report, table)
+        if {"adjusted_close", "split"}.isdisjoint(table.column_names):  # otherwise the file shows them itself
+            _note_splits(report, table)
         _note_skipped_bars(report, table)
     names = PRICED[batch.kind]
     columns = {name: table[name].to_numpy() for name in names}

@@ -16,7 +16,7 @@ from quorum.connectors.importers.settings import Settings
 from quorum.connectors.importers.values import floats, is_text
 from quorum.schemas.errors import ArchiveError
 
-_ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽]|['’\x{a0}\x{202f}]"  # noqa: RUF001 - the Swiss group digits with it
+_ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽]|[\x{a0}\x{202f}]"
 _GROUPING = {".": ",", ",": "."}
 _EXPONENTS = {"K": "e3", "M": "e6", "B": "e9"}
 
@@ -45,7 +45,7 @@ def numbers(
 def _bare(column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Remove currency signs, and the apostrophes and spaces that group digits."""
     text = pc.utf8_trim_whitespace(pc.replace_substring_regex(pc.cast(column, pa.string()), _ORNAMENT, ""))
-    return pc.replace_substring_regex(text, r" (\d{3})", r"\1")
+    return pc.replace_substring_regex(text, r"[ '’](\d{3})", r"\1")  # noqa: RUF001 - the Swiss group digits with it
 
 
 def _fits(column: pa.ChunkedArray, mark: str) -> pa.ChunkedArray:

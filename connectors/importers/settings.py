@@ -93,6 +93,8 @@ def check_options(settings: Settings) -> None:
         raise ArchiveError(f"--tz {settings.tz}: no such time zone; write a name such as America/New_York") from None
     if "%Z" in settings.time_format:
         raise ArchiveError("--time-format: a zone's name (%Z) is ambiguous; write it out in the format, and set --tz")
+    if "%f" in settings.time_format:
+        raise ArchiveError("--time-format: fractions of a second (%f) cannot be read; write them out, as in %S.000")
     if "%p" in settings.time_format and "%H" in settings.time_format:
         raise ArchiveError("--time-format: %H ignores AM and PM; write %I for the hour")
     is_text = settings.kind in ("tweets", "news")

@@ -21,6 +21,7 @@ from quorum.connectors.archive.held import ArchiveFile, archive_files, read_colu
 from quorum.connectors.importers.measures import outliers
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.currencies import is_coin
 
 ROWS = {"bars": 500_000, "trades": 1_000, "quotes": 1_000}
 """Number of rows to read per instrument, by kind, starting with the newest files."""
@@ -117,6 +118,7 @@ def _market(key: str, kind: str, table: pa.Table) -> Market:
     if kind == "bars":
         interval_ns = pc.min(table["interval_ns"]).as_py()
         table = table.filter(pc.equal(table["interval_ns"], interval_ns))
+        is_always_open = is_coin(key) if interval_ns > NS_PER_DAY else is_always_open  # weeks show no weekends
     at, prices, sizes = (column.to_numpy() for column in table.sort_by(_COLUMNS[kind][0]).columns[1:4])
     moves = outliers(prices, at, None) if kind == "bars" else None
     return Market(

@@ -81,6 +81,12 @@ def test_a_file_of_another_instrument_is_refused(tmp_path: Path, column: str, va
     assert not (tmp_path / "archive").exists()
 
 
+def test_prices_in_thirty_seconds_of_a_point_are_not_read_as_thousands(tmp_path: Path) -> None:
+    lines = "".join(f"2024-01-0{day},110'28,110'30,110'28,110'29,5\n" for day in (2, 3))
+    result = bars(text_file(tmp_path / "b.csv", f"date,open,high,low,close,volume\n{lines}"))
+    assert "2 of 2 rows would be lost" in str(result.exception)
+
+
 def test_check_writes_nothing(tmp_path: Path) -> None:
     result = bars(text_file(tmp_path / "b.csv", bar_lines(0, 1)), "--check")
     assert (result.exit_code, (tmp_path / "archive").exists()) == (0, False)
@@ -110,6 +116,7 @@ def test_an_empty_time_range_passes_but_a_file_without_valid_rows_fails(tmp_path
         (["--tz", "Mars/Olympus"], "no such time zone"),
         (["--tz", "Mars/Phobos", "--time-unit", "s"], "no such time zone"),
         (["--time-format", "%Y-%m-%d %H:%M %Z"], "is ambiguous"),
+        (["--time-format", "%Y-%m-%d %H:%M:%S.%f"], "fractions of a second"),
         (["--time-format", "%Y-%m-%d %H:%M %p"], "write %I"),
         (["--key", "BTC"], "--key does not apply to bars"),
     ],

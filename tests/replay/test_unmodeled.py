@@ -146,6 +146,28 @@ def test_an_order_fills_at_the_open_of_a_short_bar(tmp_path: Path, times: list[s
     assert summary_of(write_book(tmp_path, [COIN], **changes))["metrics"]["total_return_pct"] == -30
 
 
+def test_a_month_closes_with_the_calendar_s_although_the_last_is_unfinished(tmp_path: Path) -> None:
+    import_bars(tmp_path, COIN, ["2023-11-30", "2023-12-31", "2024-01-31", "2024-02-12"], FLAT)
+    assert summary_of(write_book(tmp_path, [COIN], **MONTHS))["start"].startswith("2023-12-01")
+
+
+@pytest.mark.parametrize(("first", "is_offset"), [("2024-01-05", True), ("2024-01-01", False)])
+def test_weeks_that_end_on_different_days_are_named(tmp_path: Path, first: str, is_offset: bool) -> None:
+    import_bars(tmp_path, STOCK, dates("2024-01-01", 10, 7), FLAT)
+    import_bars(tmp_path, OTHER, dates(first, 10, 7), FLAT)
+    book = write_book(tmp_path, [STOCK, OTHER], features={"bar_s": 7 * 86_400}, risk={"order_pct": 10})
+    assert any(each.startswith(f"{OTHER}: the bars close") for each in summary_of(book)["caveats"]) == is_offset
+
+
+@pytest.mark.parametrize(("name", "first", "periods"), [(STOCK, "2024-01-05", 252), (COIN, "2024-01-01", 365)])
+def test_a_new_book_on_weekly_bars_knows_whether_its_market_closes(
+    tmp_path: Path, name: str, first: str, periods: int
+) -> None:
+    import_bars(tmp_path, name, dates(first, 10, 7), FLAT)
+    assert quorum("new", tmp_path / "new.yaml", "--archive", tmp_path / "archive").code == 0
+    assert f"periods_per_year: {periods}" in (tmp_path / "new.yaml").read_text()
+
+
 def test_months_that_a_book_skips_are_named(tmp_path: Path) -> None:
     months = [f"{year}-{month:02}-01" for year in range(2015, 2021) for month in range(1, 13)]
     import_bars(tmp_path, COIN, months, [100.0] * len(months))

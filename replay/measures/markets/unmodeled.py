@@ -52,6 +52,8 @@ class _Market(NamedTuple):
     holdings: Holdings
     noted: Mapping[str, list[int]]
     end: int
+    most_at: Ints
+    """Times of the instrument with the most prices."""
 
     @property
     def bar_ns(self) -> int:
@@ -82,11 +84,12 @@ def unmodeled(
 ) -> dict[str, str]:
     """Return a sentence for each kind of fault that a run has, by the name of its kind."""
     end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
+    most_at = max((at for at, _ in prices.values()), key=len, default=_NO_PRICES[0])
     found: dict[str, dict[str, str]] = {}
     for instrument, calendar in zip(book.instruments, calendars(book), strict=True) if end else ():
         name = instrument.id
         at, price = prices.get(name, _NO_PRICES)
-        market = _Market(book, instrument, calendar, at, price, watch.holdings[name], noted.get(name, {}), end)
+        market = _Market(book, instrument, calendar, at, price, watch.holdings[name], noted.get(name, {}), end, most_at)
         for kind, detail in _faults(market):
             found.setdefault(kind, {})[name] = detail
     return {kind: f"{_listed(found[kind])}: {text}." for kind, text in _CONSEQUENCES.items() if kind in found}
@@ -102,6 +105,10 @@ _CONSEQUENCES = {
         " so this run can look ahead; set risk.hours"
     ),
     "late": "a delay made orders miss the open of a daily bar, and fill at its close; use no latency, or intraday bars",
+    "offset": (
+        "the bars close on other days than those of another instrument, which cuts each return in two and makes"
+        " volatility and Sharpe ratio wrong; import bars with the same dates"
+    ),
     "split": "the price jumps as in a split, which a replay takes for a gain or a loss; import adjusted prices",
     "dividends": (
         "the imported file shows dividends or splits, which a replay does not book, for buy and hold either; the result"
@@ -179,9 +186,13 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
 
 
 def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
-    """Yield orders that reached the venue while a daily bar was forming."""
+    """Yield orders that reached the venue while a daily bar was forming, and longer bars that are out of step."""
     if not market.has_long_bars:
         return
+    shared = market.at[(market.most_at[0] < market.at) & (market.at < market.most_at[-1])]
+    is_in_step = np.isin((shared - 1) // NS_PER_DAY, (market.most_at - 1) // NS_PER_DAY)
+    if market.bar_ns > NS_PER_DAY and 2 * np.count_nonzero(is_in_step) < len(shared):
+        yield "offset", ""
     arrived = np.array(market.holdings.approved_at, np.int64) + market.book.venue.latency_ms * NS_PER_MS
     arrived = arrived[arrived < market.at[-1]]
     following = market.at.searchsorted(arrived, "right")

@@ -164,7 +164,7 @@ def _are_in_another_month(days: np.ndarray, later: int) -> bool:
     Not all need be: holidays can end a month early, and the last one may be unfinished.
     """
     own, other = (each.astype("datetime64[D]").astype("datetime64[M]") for each in (days, days + later))
-    return len(np.unique(own)) == len(np.unique(days)) and 2 * np.count_nonzero(own != other) > len(days)
+    return len(np.unique(own)) == len(np.unique(days)) and 2 * int(np.count_nonzero(own != other)) > len(days)
 
 
 def _interval(path: Path, ts: pa.ChunkedArray, settings: Settings, report: Report) -> int:

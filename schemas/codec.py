@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import reduce
 from operator import or_
 from typing import Any
@@ -137,6 +138,17 @@ class Catalogue:
                 reason = f"not a record of version {v}: its upcaster raised {type(error).__name__}: {error}"
                 raise RefusedError(kind, "v", reason, event_id) from error
         return record
+
+
+def prepare_decoding(base: type[msgspec.Struct] = msgspec.Struct) -> None:
+    """Let msgspec analyze every struct that has been imported. Call it before starting threads that decode.
+
+    msgspec 0.22 does that at a type's first use, and crashes the process if another thread uses the type meanwhile.
+    """
+    for kind in base.__subclasses__():
+        with suppress(NameError, TypeError):  # not every struct can be decoded
+            msgspec.msgpack.Decoder(kind)
+        prepare_decoding(kind)
 
 
 def version_of(kind: type[Event]) -> int:

@@ -20,6 +20,7 @@ import faust
 from faust.exceptions import ConsumerNotStarted
 
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import KafkaError
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.journal.clock import SteadyClock
@@ -103,6 +104,7 @@ class Worker:
             threading.Thread(target=run, args=(name, make, stopping), name=name, daemon=True)
             for name, make in parts.items()
         ]
+        prepare_decoding()
         for thread in threads:
             thread.start()
         if "desk" in self._roles:

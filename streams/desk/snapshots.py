@@ -26,7 +26,7 @@ FLUSH_TIMEOUT_S = 5.0
 MAX_OFFSET_DIGITS = 18
 log = getLogger("quorum.snapshots")
 _DECODING = threading.Lock()
-"""msgspec 0.22 crashes the process if a thread decodes a type that another thread is still preparing."""
+"""For the states of agents that were imported after `prepare_decoding` had run."""
 
 
 class Restorable(Protocol):

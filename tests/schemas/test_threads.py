@@ -1,0 +1,41 @@
+"""Threads may decode a type for the first time together. With msgspec alone, that ends in a segmentation fault."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.patience import PATIENCE_S
+
+RACE = """
+import contextlib, sys, threading
+import msgspec
+from quorum.schemas import codec
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import RefusedError
+from quorum.schemas.topics import EVENT_TYPES
+
+def invalid_events():
+    for kind in EVENT_TYPES:
+        together.wait()
+        with contextlib.suppress(RefusedError):
+            codec.decode(b'{"type":"%b","id":"a","key":"","occurred_at":0}' % kind.__name__.encode())
+
+def books():
+    together.wait()
+    msgspec.json.decode(b'{"name":"b","instruments":[{"id":"A/USD@x"}],"risk":{}}', type=Book)
+
+codec.prepare_decoding()
+sys.setswitchinterval(1e-6)
+together = threading.Barrier(8)
+for _ in range(together.parties):
+    threading.Thread(target=globals()[sys.argv[1]]).start()
+"""
+
+
+@pytest.mark.parametrize("what", ["invalid_events", "books"])
+def test_threads_that_decode_a_new_type_together_do_not_crash(what: str) -> None:
+    done = subprocess.run([sys.executable, "-c", RACE, what], capture_output=True, timeout=PATIENCE_S, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")

@@ -16,6 +16,7 @@ from quorum.schemas import codec
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.topics import EVENT_TYPES
+from quorum.schemas.values import unbounded
 
 def invalid_events():
     for kind in EVENT_TYPES:
@@ -28,6 +29,8 @@ def books():
     msgspec.json.decode(b'{"name":"b","instruments":[{"id":"A/USD@x"}],"risk":{}}', type=Book)
 
 codec.prepare_decoding()
+for kind in EVENT_TYPES:
+    unbounded(kind)  # as by a thread that is a little ahead
 sys.setswitchinterval(1e-6)
 together = threading.Barrier(8)
 for _ in range(together.parties):

@@ -124,7 +124,7 @@ class JsonFormatter(_Formatter):
             "message": record.getMessage(),
             "worker": self._worker,
         }
-        fields |= {name: value for name, value in _extra(record).items() if name not in fields}
+        fields |= {name: value for name, value in extra_fields(record).items() if name not in fields}
         if record.exc_info and record.exc_info[0] is not None:
             fields["error"] = f"{record.exc_info[0].__name__}: {record.exc_info[1]}"
             fields["trace"] = "".join(traceback.format_exception(*record.exc_info))
@@ -135,7 +135,7 @@ class PlainFormatter(_Formatter):
     """Formats a record for people: time, level, logger, message, then the extra fields as `name=value`."""
 
     def _line(self, record: logging.LogRecord) -> str:
-        extra = "".join(f" {name}={_shown(value)}" for name, value in _extra(record).items())
+        extra = "".join(f" {name}={_shown(value)}" for name, value in extra_fields(record).items())
         at = _time(record).strftime("%H:%M:%S")
         line = f"{at} {record.levelname:<8} {record.name}: {printable(record.getMessage())}{extra}"
         if record.exc_info and record.exc_info[0] is not None:
@@ -148,8 +148,9 @@ def _time(record: logging.LogRecord) -> datetime:
     return datetime.fromtimestamp(record.created, UTC)
 
 
-def _extra(record: logging.LogRecord) -> Mapping[str, object]:
-    return {name: value for name, value in vars(record).items() if name not in _KNOWN}
+def extra_fields(record: logging.LogRecord) -> Mapping[str, object]:
+    """Return what the caller passed as `extra`, without the private attributes that Ray adds to every record."""
+    return {name: value for name, value in vars(record).items() if name not in _KNOWN and not name.startswith("_")}
 
 
 def _shown(value: object) -> str:

@@ -19,6 +19,7 @@ from quorum.streams.monitoring.logs import (
     Repeats,
     configure,
     configure_command,
+    extra_fields,
     printable,
 )
 
@@ -172,3 +173,8 @@ def test_bounds_the_memory_for_repeated_messages() -> None:
 def test_escapes_only_unprintable_characters() -> None:
     assert printable("BTC é 漢") == "BTC é 漢"
     assert printable("a\x1b\n") == "a\\x1b\\n"
+
+
+def test_what_a_library_keeps_on_every_record_is_no_field() -> None:
+    record = logging.makeLogRecord({"book": "btc", "_ray_timestamp_ns": 1})
+    assert extra_fields(record) == {"book": "btc"}

@@ -20,6 +20,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
 from quorum.streams.kafka import wire
 from quorum.streams.live import DeskPart
+from quorum.streams.monitoring.logs import extra_fields
 from tests.system.checks import BookChecks, Missing, Topics, check_lake, lake_is_behind
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import START, Kernel, Task, ViolationError
@@ -38,7 +39,6 @@ LAST_INPUT_S = 20
 COUNTED_EVENTS = (
     "OrderRequested OrderFilled OrderRejected OrderCanceled BacklogFound VerdictGiven VerdictFailed".split()
 )
-_STANDARD = frozenset(vars(logging.makeLogRecord({})))
 
 
 @dataclass(frozen=True)
@@ -192,7 +192,7 @@ class _Tracer(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         process = self._kernel.task.process
         if not process.is_dead:
-            fields = "".join(f" {name}={value}" for name, value in vars(record).items() if name not in _STANDARD)
+            fields = "".join(f" {name}={value}" for name, value in extra_fields(record).items())
             is_notable = (record.levelno > logging.INFO or record.msg == "caught up") and not record.args
             self._kernel.note(process.name, record.getMessage() + fields, f"log: {record.msg}" if is_notable else "")
 

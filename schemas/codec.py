@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from functools import reduce
 from operator import or_
 from typing import Any
@@ -146,9 +145,11 @@ def prepare_decoding(base: type[msgspec.Struct] = msgspec.Struct) -> None:
     msgspec 0.22 does that at a type's first use, and crashes the process if another thread uses the type meanwhile.
     """
     for kind in base.__subclasses__():
-        with suppress(NameError, TypeError):  # not every struct can be decoded
-            msgspec.msgpack.Decoder(kind)
         prepare_decoding(kind)
+        try:
+            msgspec.msgpack.Decoder(kind)
+        except (NameError, TypeError):  # not every struct can be decoded
+            continue
 
 
 def version_of(kind: type[Event]) -> int:

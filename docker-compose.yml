@@ -116,7 +116,7 @@ services:
       store:
         condition: service_healthy
 
-  # Starts with `--profile alerts`. Put the secrets that the routes name into .env.alerts (docs/alerts.md).
+  # Starts with `--profile alerts`. Put the secrets that the routes name into .env.alerts (docs/operations.md).
   alerts:
     <<: *worker
     profiles: [alerts]

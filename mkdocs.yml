@@ -26,57 +26,35 @@ nav:
   - Home: index.md
   - Tutorial: tutorial.md
   - How-to guides:
+      - Backtest:
+          - books.md
+          - strategies.md
+          - comparing.md
+          - explaining.md
+          - experiments.md
+          - python.md
+          - machine-learning.md
       - Data:
           - data.md
-          - importing.md
           - producing.md
           - feeds.md
           - lake.md
           - sql.md
-          - postgres.md
-      - Strategies:
-          - strategies.md
-          - machine-learning.md
-          - own-risk.md
-          - overrides.md
-          - what-if.md
-          - python.md
-          - gymnasium.md
-          - other-engines.md
       - Models:
           - models.md
-          - own-voters.md
           - prompts.md
-          - cassette.md
-          - masking.md
-          - dataset.md
           - training.md
-          - rollout.md
-      - Research:
-          - experiments.md
-          - luck.md
-          - ledger.md
-          - attribution.md
-          - gap.md
-          - memory-test.md
-          - why.md
-      - Trading live:
+      - Live:
           - live.md
-          - books.md
-          - manual-trades.md
+          - control.md
           - venues.md
           - first-live-day.md
           - executing.md
-          - test-venue.md
           - ui.md
-          - mcp.md
       - Operations:
           - operations.md
-          - alerts.md
           - security.md
-          - aws.md
-          - kubernetes.md
-          - upgrading.md
+          - deploying.md
           - releasing.md
       - Runbook:
           - runbook/README.md
@@ -94,41 +72,28 @@ nav:
           - runbook/model-outage.md
           - runbook/budget.md
   - Reference:
-      - Books:
-          - risk.md
-          - breakers.md
-          - sizing.md
-          - exits.md
-          - execution-styles.md
-          - derivatives.md
-          - indicators.md
-          - voters.md
-      - Runs:
-          - log.md
-          - metrics.md
-          - outcomes.md
-          - predictions.md
-          - simulated-exchange.md
-      - Interfaces:
-          - events.md
-          - api.md
-          - venue-notes.md
-  - Explanations:
-      - Design:
-          - architecture.md
-          - audit.md
-          - executor.md
-          - faust.md
-          - faults.md
-          - simulation.md
-          - threat-model.md
-      - Models and learning:
-          - voting.md
-          - defences.md
-          - meaning.md
-          - memory.md
-          - lessons.md
-          - results.md
+      - glossary.md
+      - commands.md
+      - settings.md
+      - events.md
+      - risk.md
+      - orders.md
+      - indicators.md
+      - voters.md
+      - simulated-exchange.md
+      - metrics.md
+      - api.md
+  - Explanation:
+      - architecture.md
+      - audit.md
+      - voting.md
+      - defences.md
+      - lessons.md
+      - executor.md
+      - faust.md
+      - faults.md
+      - aws-services.md
+      - results.md
       - Decisions:
           - decisions/0001-dependencies.md
           - decisions/0002-exact-arithmetic.md

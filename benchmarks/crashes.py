@@ -1,6 +1,6 @@
 """Replay Bitcoin's worst days of 2017, 2018 and January 2022 with and without circuit breakers.
 
-`python -m benchmarks.crashes` prints the tables of docs/breakers.md, and writes a report for each crash and book. Those
+`python -m benchmarks.crashes` prints the tables of docs/risk.md, and writes a report for each crash and book. Those
 days are chosen with hindsight, which flatters any breaker, so the whole periods are replayed too.
 """
 
@@ -75,7 +75,7 @@ def photograph(run: Path) -> None:
 def main() -> None:
     """Print a Markdown table of returns and, in brackets, drawdowns, both in percent."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--data", type=Path, default=DATA, help="folder whose bars/ has the files of docs/importing.md")
+    parser.add_argument("--data", type=Path, default=DATA, help="folder whose bars/ has the files of docs/data.md")
     parser.add_argument("--out", type=Path, default=Path("runs/crashes"), help="folder for archives and runs")
     parser.add_argument("--picture", metavar="RUN", help="only photograph this earlier run's chart; needs Chromium")
     arguments = parser.parse_args()

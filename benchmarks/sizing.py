@@ -1,4 +1,4 @@
-"""Measures whether each sizing method keeps its promise, on hourly bars of BTC in 2018 (docs/sizing.md)."""
+"""Measures whether each sizing method keeps its promise, on hourly bars of BTC in 2018 (docs/risk.md)."""
 
 from __future__ import annotations
 

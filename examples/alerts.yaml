@@ -1,4 +1,4 @@
-# Where alerts go (docs/alerts.md). Secrets stay in the environment variables that this file names.
+# Where alerts go (docs/operations.md). Secrets stay in the environment variables that this file names.
 # See the routes: quorum alerts routes examples/alerts.yaml
 # Try them:       quorum alerts test examples/alerts.yaml
 # Deliver alerts: quorum worker alerts examples/alerts.yaml

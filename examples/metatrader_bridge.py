@@ -4,7 +4,7 @@
     set METATRADER_TOKEN=a long random text
     python metatrader_bridge.py --login 1234567 --zone America/New_York --plus-hours 7
 
-It listens on 127.0.0.1; reach it from another machine through an SSH tunnel. docs/venue-notes.md has the protocol.
+It listens on 127.0.0.1; reach it from another machine through an SSH tunnel. docs/venues.md has the protocol.
 """
 
 from __future__ import annotations

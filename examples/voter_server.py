@@ -1,4 +1,4 @@
-"""A voter that speaks OpenAI's protocol: `python voter_server.py 8000`. See docs/own-voters.md."""
+"""A voter that speaks OpenAI's protocol: `python voter_server.py 8000`. See docs/voters.md."""
 
 import json
 import sys

@@ -123,12 +123,12 @@ class Run(Displayed):
 
     @cached_property
     def attribution(self) -> Table:
-        """The profit by source, model, instrument, regime, side, holding time and hour; see docs/attribution.md."""
+        """The profit by source, model, instrument, regime, side, holding time and hour; see docs/explaining.md."""
         tables = attribute(self._results).by
         return _table(PARTS, ((by, part.name, part.trades, part.pnl) for by, parts in tables.items() for part in parts))
 
     def ledger(self, workers: int = 1) -> Table:
-        """Replay every coalition of voters, and return what each voter earned; see docs/ledger.md."""
+        """Replay every coalition of voters, and return what each voter earned; see docs/explaining.md."""
         lines = ledger_of(self._finished(), workers=workers).lines
         return _table(VOTERS, ((x.label, x.share, x.bill_usd, x.net, *(x.interval or (None, None))) for x in lines))
 

@@ -1,4 +1,4 @@
-# Simulates 10,000 new seeds every night. The log has the command that repeats each failure; see docs/simulation.md.
+# Simulates 10,000 new seeds every night. The log has the command that repeats each failure; see docs/faults.md.
 name: simulation
 
 on:

@@ -1,4 +1,4 @@
-"""Circuit breakers. `schemas.book.breakers.BREAKERS` is their table, and docs/breakers.md explains it.
+"""Circuit breakers. `schemas.book.breakers.BREAKERS` is their table, and docs/risk.md explains it.
 
 `board` opens and resets them. `agent`, `market`, `gaps`, `rates` and `slippage` measure what trips them, and `closing`
 carries out the action `close`. No breaker blocks an exit or a stop.

@@ -1,1 +1,1 @@
-"""How an approved entry is sent as child orders. See docs/execution-styles.md."""
+"""How an approved entry is sent as child orders. See docs/orders.md."""

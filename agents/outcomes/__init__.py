@@ -1,1 +1,1 @@
-"""Measures how predictions turned out. See docs/outcomes.md."""
+"""Measures how predictions turned out. See docs/voting.md."""

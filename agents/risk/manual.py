@@ -1,7 +1,7 @@
 """Turns an operator's requests into proposals, and keeps the strategy from undoing them.
 
 Once risk approves a manual trade, the strategy stands aside on that instrument until the trade's orders have ended and
-its position is closed. The kill switch still closes it. See docs/manual-trades.md.
+its position is closed. The kill switch still closes it. See docs/control.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Works out the notional that an entry asks for, before the checks cut it. docs/sizing.md has the formulas.
+"""Works out the notional that an entry asks for, before the checks cut it. docs/risk.md has the formulas.
 
 `order_pct` is the size of a fixed fraction and the most that any other method gets, so no estimate can make a trade
 huge. Confidence then scales the size down. A method that cannot measure its risk denies the entry.

@@ -1,7 +1,7 @@
 """Names the state of an instrument's market: calm, trending or turbulent.
 
 Both tests compare the instrument with itself, so they need no tuning for a price level or a bar length. A regime
-describes the bars that have closed. It is not a forecast. See docs/outcomes.md.
+describes the bars that have closed. It is not a forecast. See docs/voting.md.
 """
 
 from __future__ import annotations

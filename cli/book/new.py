@@ -23,9 +23,9 @@ INSTRUMENT = """\
     multiplier: 1  # currency per unit of price and quantity: 1 for spot
     shortable: true  # false: long or flat only
 """
-SPOT = "    kind: spot  # or perpetual, or future (docs/derivatives.md)\n"
+SPOT = "    kind: spot  # or perpetual, or future (docs/orders.md)\n"
 DERIVATIVE = """\
-    kind: {kind}  # spot, perpetual or future (docs/derivatives.md)
+    kind: {kind}  # spot, perpetual or future (docs/orders.md)
     leverage: 1  # notional per unit of margin; `risk` sets the size
     margin_mode: cross  # isolated: a position can lose only its own margin
     maintenance_margin_pct: 0.5  # of the notional; with less margin the venue liquidates

@@ -34,7 +34,7 @@ def attribution(
     """Show where the profit of a run came from.
 
     Splits it into market, timing, sizing and costs, and by model, instrument, regime, side, holding time and hour. Each
-    table adds up to the change in equity. Reads the log and replays nothing. See docs/attribution.md.
+    table adds up to the change in equity. Reads the log and replays nothing. See docs/explaining.md.
 
     Example: quorum attribution runs/btc --by source --by side
     """

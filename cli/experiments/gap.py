@@ -33,7 +33,7 @@ def gap(
     """Show why a live book made more or less than its backtest.
 
     Replays lead from the backtest to the session, one change at a time: data, decisions, latency, fees, fills. The
-    parts add up exactly. No paid model is called. See docs/gap.md.
+    parts add up exactly. No paid model is called. See docs/comparing.md.
 
     Example: quorum export btc --out runs/live && quorum gap runs/live --archive archive --html gap.html
     """

@@ -38,7 +38,7 @@ def ledger(
 
     Replays the run for every combination of voters while the others abstain: 8 replays for 3 voters, 256 for 8. A
     voter's share is what it adds on average (its Shapley value), and the shares add up to the profit. Answers come from
-    the run, so no model is paid. See docs/ledger.md.
+    the run, so no model is paid. See docs/explaining.md.
 
     Example: quorum ledger runs/btc; quorum ledger runs/btc --orders trend
     """

@@ -122,7 +122,7 @@ def status(
         sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
     found = _of_run(Path(book)) if is_path(book) else _of_live(book)
     if not found:
-        raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/rollout.md)")
+        raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/training.md)")
     if as_json:
         print_json(found)
     else:

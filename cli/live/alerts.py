@@ -34,7 +34,7 @@ def register(app: typer.Typer) -> None:
 def show_routes(path: File, book: Annotated[str, typer.Option(help="Show the routes of this book.")] = "") -> None:
     """Show which channels each kind of alert would reach now.
 
-    Sends nothing, and needs no secrets. See docs/alerts.md.
+    Sends nothing, and needs no secrets. See docs/operations.md.
 
     Example: quorum alerts routes examples/alerts.yaml
     """

@@ -127,7 +127,7 @@ def limits(
 ) -> None:
     """Change risk limits; the log records who did it and why.
 
-    A limit can be tightened, and loosened as far as the book allows (docs/overrides.md). For breakers, `rag` and all
+    A limit can be tightened, and loosened as far as the book allows (docs/books.md). For breakers, `rag` and all
     other settings, use `quorum books apply`. Exit codes: those of `pause`.
 
     Example: quorum control limits my order_pct=5 --reason "thin holiday market"
@@ -171,7 +171,7 @@ def trade(
 
     The book needs `risk.manual_trades: true`, and all its limits apply. The strategy leaves the position alone, and
     trades again on its next signal after the position is closed. Exit codes: those of `pause`; 0 means approved or
-    waiting for confirmation, not filled. See docs/manual-trades.md.
+    waiting for confirmation, not filled. See docs/control.md.
 
     Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
     """

@@ -183,7 +183,7 @@ def _check_options(role: str, subject: str, feeds: Path | None, lake: str, topic
             f"unexpected argument {subject} for {role}; to start a book, run `quorum books apply BOOK.yaml`"
         )
     if role == "alerts" and not subject:
-        raise QuorumError("name the file with the routes: `quorum worker alerts ROUTES.yaml`; see docs/alerts.md")
+        raise QuorumError("name the file with the routes: `quorum worker alerts ROUTES.yaml`; see docs/operations.md")
     if feeds is not None and role != "feed":
         raise QuorumError(f"--feeds applies only to `quorum worker feed NAME`; omit it for {role}")
     if role == "archiver" and not lake:

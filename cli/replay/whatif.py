@@ -41,7 +41,7 @@ def whatif(
     """Replay a run with a change, and show what differs.
 
     Uses the run's own period, data and recorded answers. No paid model is called: a question without a recorded answer
-    goes unanswered, unless it is for a built-in voter. See docs/what-if.md.
+    goes unanswered, unless it is for a built-in voter. See docs/comparing.md.
 
     Example: quorum whatif runs/btc --set risk.order_pct=5 --without textblob
     """

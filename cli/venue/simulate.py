@@ -38,7 +38,7 @@ def simulate(
     """Run a local exchange with play money that ccxt or ib_async can trade on, until you press Ctrl-C.
 
     It matches orders, keeps balances, checks signatures and fails on request. --market, --balance and --fault may be
-    repeated. docs/test-venue.md lists the faults and shows how to connect a bot.
+    repeated. docs/venues.md lists the faults and shows how to connect a bot.
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """

@@ -1,4 +1,4 @@
-"""Turns the votes of a memory test into edges with block-bootstrap intervals. docs/memory-test.md has the formulas."""
+"""Turns the votes of a memory test into edges with block-bootstrap intervals. docs/prompts.md has the formulas."""
 
 from __future__ import annotations
 

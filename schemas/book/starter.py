@@ -46,7 +46,7 @@ models:  # voters; these three need no network and no API key
   vader: {{kind: vader, latency_ms: {voter_ms}}}  # tone of the texts, by a lexicon for social media
   textblob: {{kind: textblob, latency_ms: {voter_ms}}}  # tone of the texts, by a lexicon of adjectives
   trend: {{kind: trend, latency_ms: {voter_ms}}}  # moving averages, RSI and returns; reads no text
-  # mine: {{kind: python, code: voter.py}}  # your own function (docs/own-voters.md)
+  # mine: {{kind: python, code: voter.py}}  # your own function (docs/voters.md)
   # small: {{kind: local, weights: a.gguf}}  # a language model on this machine
   # A hosted model costs money (docs/models.md). List it under analysts.models, too.
   # claude:
@@ -86,7 +86,7 @@ analysts:
   screen_deadline_s: 10  # then the others are asked; part of deadline_s
   prompt: null  # your own prompt file, or a built-in one: headlines, numbers
   sample: 0  # another number records a new set of answers to the same questions
-  mask: false  # hide names, dates and price levels from models (docs/masking.md)
+  mask: false  # hide names, dates and price levels from models (docs/prompts.md)
   mask_names: []  # more names to hide in texts
 
 consensus:
@@ -98,7 +98,7 @@ consensus:
   prior_outcomes: 20  # neutral outcomes added to the measured ones
   disagreement_alert_min: 60  # minimum time between alerts about disagreement; null: no alerts
 
-rollout:  # new models earn a vote step by step (docs/rollout.md)
+rollout:  # new models earn a vote step by step (docs/training.md)
   candidates: []  # such as [{{model: mine, replaces: trend}}]; they start in shadow mode
   horizon_min: 60  # a BUY or SELL is measured after this time
   min_accuracy: 0.5  # a promotion needs the whole interval above this
@@ -107,7 +107,7 @@ rollout:  # new models earn a vote step by step (docs/rollout.md)
   max_drawdown: 30  # outcomes below its best at which it loses its vote
   auto_promote: false  # true: promote without an operator, as a backtest must
 
-outcomes:  # how predictions turned out (docs/outcomes.md)
+outcomes:  # how predictions turned out (docs/voting.md)
   detailed: true  # measure excursions and regimes, and publish scorecards
   scorecard_days: 7  # period of a scorecard
 
@@ -122,7 +122,7 @@ strategy:
   stop_atr: {stop_atr}  # stop-loss distance from the entry; a vote may set a closer one
   target_atr: {target_atr}  # take-profit distance from the entry; likewise
 
-exits:  # managing open positions (docs/exits.md); null: off
+exits:  # managing open positions (docs/orders.md); null: off
   trail_atr: null  # the stop follows the price at this distance
   trail_pct: null  # the same in percent of the price
   trail_after_atr: null  # gain from which it follows; null: at once
@@ -141,7 +141,7 @@ risk:  # percentages are of equity
   order_quantity: null  # fixed quantity instead
   scale_by_conviction: true  # trade smaller at lower confidence
   confidence_threshold: 0.7  # below this confidence, the size is halved; 0: never
-  sizing: fixed_fraction  # or volatility, risk_per_trade, kelly (docs/sizing.md)
+  sizing: fixed_fraction  # or volatility, risk_per_trade, kelly (docs/risk.md)
   target_volatility_pct: 5.0  # sizing volatility: yearly volatility of one entry
   risk_per_trade_pct: 0.5  # sizing risk_per_trade: loss at the stop
   kelly_fraction: 0.25  # sizing kelly: share of the size that maximizes growth
@@ -178,9 +178,9 @@ risk:  # percentages are of equity
   log_checks: true  # log what each pre-trade check measured (docs/risk.md)
   may_rise_to: {{}}  # highest value per limit for commands; others can only be lowered
   may_fall_to: {{}}  # the same for lower bounds, which can otherwise only be raised
-  code: null  # file with your own risk rules and breakers (docs/own-risk.md)
+  code: null  # file with your own risk rules and breakers (docs/strategies.md)
 
-breakers:  # never block exits or stops; null: off (docs/breakers.md)
+breakers:  # never block exits or stops; null: off (docs/risk.md)
   max_drawdown_pct: 20.0  # from peak equity; an operator must resume
   max_daily_loss_pct: 2.0  # since midnight UTC; resets at the next midnight
   max_losing_streak: 8  # losing trades in a row
@@ -201,7 +201,7 @@ breakers:  # never block exits or stops; null: off (docs/breakers.md)
   resets: {{}}  # by breaker: operator, day_end or cooldown
   check_fills: true  # check losses after each fill, not only at each price
 
-rag:  # holds entries back if similar trades lost (docs/memory.md); off until you set one of these
+rag:  # holds entries back if similar trades lost (docs/lessons.md); off until you set one of these
   # min_similar_trades: 3  # with fewer, the entry passes
   # min_weighted_win_rate: 0.5  # the entry is rejected below this; 0: only record
   # max_similar_trades: 10  # the nearest are used
@@ -221,7 +221,7 @@ lessons:  # rules against entries of a kind that has lost (docs/lessons.md)
   ttl_days: 90  # a lesson expires this long after it was proposed
   avoid: []  # your own, such as [[weekday=sun, side=short]]
 
-execution:  # how entries are sent (docs/execution-styles.md)
+execution:  # how entries are sent (docs/orders.md)
   style: market  # or limit, post_only, chase, twap; exits are always immediate
   steps: 5  # intervals that an entry may take; twap: its slices
   interval_s: null  # length of a step; null: one bar
@@ -251,7 +251,7 @@ accounts: {{}}  # real money, by venue (docs/venues.md); {{}}: paper
   #   max_orders_per_day: 20  # entries per UTC day
   #   max_daily_loss: 10  # since midnight UTC
   #   other_holdings: {{}}  # quantity that is not the book's, by instrument
-  #   contracts:  # for kind ib, by instrument: see docs/venue-notes.md
+  #   contracts:  # for kind ib, by instrument: see docs/venues.md
   #     SPY@ib:
   #       type: stock  # or future, option, future_option, cfd
   #       symbol: SPY  # IB's symbol

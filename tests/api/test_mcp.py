@@ -34,7 +34,7 @@ from tests.api.serving import Server
 from tests.cli.commands import ROOT, refusal
 from tests.patience import PATIENCE_S
 
-DOCS = (ROOT / "docs" / "mcp.md").read_text()
+DOCS = (ROOT / "docs" / "api.md").read_text()
 
 
 def test_the_documented_analyst_explains_and_replays_over_stdio(server: Server, book: str, run: Path) -> None:

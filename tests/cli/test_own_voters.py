@@ -1,4 +1,4 @@
-"""Voters of your own in every command, and the examples of docs/own-voters.md."""
+"""Voters of your own in every command, and the examples of docs/voters.md."""
 
 from __future__ import annotations
 
@@ -155,4 +155,4 @@ def test_the_example_server_answers() -> None:
 @pytest.mark.parametrize("name", ["voter.py", "voter_server.py"])
 def test_the_docs_show_the_examples_as_they_are(name: str) -> None:
     code = (EXAMPLES / name).read_text().partition("\n")[2].strip()
-    assert code in (ROOT / "docs" / "own-voters.md").read_text()
+    assert code in (ROOT / "docs" / "voters.md").read_text()

@@ -127,7 +127,7 @@ def test_mistakes_get_one_sentence() -> None:
 
 
 def test_the_documented_example_prints_what_the_page_shows() -> None:
-    page = (ROOT / "docs" / "what-if.md").read_text("utf-8").partition("\n## ")[0]
+    page = (ROOT / "docs" / "comparing.md").read_text("utf-8").partition("\n## ")[0]
     _, command, *shown = (line[4:] for line in page.splitlines() if line.startswith("    "))
     succeeds("replay", str(EXAMPLES / "btc.yaml"), "--no-report")
     assert "\n".join(shown) in succeeds(*command.split()[1:])

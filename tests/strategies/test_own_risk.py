@@ -31,7 +31,7 @@ from tests.replay import archives
 from tests.replay.market import Market, book_of, engine_of
 
 RUNTIME = Runtime(load)
-PAGE = (Path(__file__).parents[2] / "docs" / "own-risk.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs" / "strategies.md").read_text(encoding="utf-8")
 EXAMPLES = Code.of("limits.py", "\n".join(re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)))
 FILE = """
 from math import nan

@@ -1,4 +1,4 @@
-"""Removes names, dates and amounts from a text. docs/masking.md lists what remains.
+"""Removes names, dates and amounts from a text. docs/prompts.md lists what remains.
 
 Recorded answers are found by the unmasked question, so these rules are part of the prompt's wording: a change makes
 old answers stand for a prompt that was never sent.

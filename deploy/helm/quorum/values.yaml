@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to install and upgrade.
+# docs/deploying.md explains how to install and upgrade.
 
 # REPOSITORY@sha256:DIGEST. With a tag, a restart could upgrade one role and not the others.
 image: ""

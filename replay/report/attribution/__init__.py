@@ -1,1 +1,1 @@
-"""Where the profit of a run came from. See docs/attribution.md."""
+"""Where the profit of a run came from. See docs/explaining.md."""

@@ -28,7 +28,7 @@ from tests.architecture.tree import ROOT
 from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener
 
-PAGE = (ROOT / "docs/test-venue.md").read_text("utf-8")
+PAGE = (ROOT / "docs/venues.md").read_text("utf-8")
 
 
 def example(language: str, url: str) -> str:

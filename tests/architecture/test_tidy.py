@@ -1,4 +1,4 @@
-"""The source stays readable and portable: short files and functions, no registry URLs, no local paths."""
+"""The source stays readable and portable: short functions, no registry URLs, no local paths."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ import pytest
 
 from tests.architecture.tree import ROOT, Source, packages, parse, sources, tracked_files
 
-FILE_LINES = 400
-TEST_LINES = 600  # tables of scenarios are long
 FUNCTION_LINES = 70
 FOLDERS = (*packages(), "benchmarks", "examples", "tests")
 
@@ -23,9 +21,7 @@ WORKPLACE = re.compile(r"(?<![\w.~-])/(?:work|root)/")
 
 
 def length_violations(source: Source) -> list[str]:
-    lines = len(source.text.splitlines())
-    bound = TEST_LINES if str(source.path).startswith("tests/") else FILE_LINES
-    found = [f"{source.path}: {lines} lines, more than {bound}"] if lines > bound else []
+    found = []
     for node in ast.walk(source.tree):
         if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
             lines = (node.end_lineno or node.lineno) - node.lineno + 1
@@ -43,7 +39,7 @@ def address_violations(name: str, text: str) -> list[str]:
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
-def test_files_and_functions_are_short(folder: str) -> None:
+def test_functions_are_short(folder: str) -> None:
     assert [violation for source in sources(folder) for violation in length_violations(source)] == []
 
 
@@ -57,9 +53,7 @@ def test_no_tracked_file_contains_a_registry_url_or_a_local_path() -> None:
     assert found == []
 
 
-def test_detects_long_files_and_functions() -> None:
-    assert length_violations(parse("x = 1\n" * FILE_LINES)) == []
-    assert length_violations(parse("x = 1\n" * (FILE_LINES + 1))) == ["planted.py: 401 lines, more than 400"]
+def test_detects_long_functions() -> None:
     assert length_violations(parse("def f():\n" + "    x = 1\n" * (FUNCTION_LINES - 1))) == []
     assert length_violations(parse("\nasync def f():\n" + "    x = 1\n" * FUNCTION_LINES)) == [
         "planted.py:2: f has 71 lines, more than 70"

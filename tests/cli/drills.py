@@ -7,29 +7,31 @@ APPLY = f"quorum books apply drill.yaml --reason drill --yes {WAIT}"
 RESUME = f"quorum control resume drill {WAIT}"
 EDIT = "sed -i.old"
 REMEDIES = {
-    "stopped-book": 'quorum strategy trust "$(quorum books code drill --out fetched)"',
+    "stopped-book": 'quorum strategy trust "$(quorum books show drill --code fetched)"',
     "failed-rule": f"{EDIT} 's|(bar.high - bar.low)|max(bar.high - bar.low, 0.01)|' mine.py; {APPLY}; {RESUME}",
-    "dead-worker": "quorum drill start desk",
-    "stale-data": f"quorum letters list; {EDIT} 's|BTC/USD@|BTC/USDT@|' feeds.yaml; quorum drill restart feed",
+    "dead-worker": "quorum ops drill start desk",
+    "stale-data": f"""
+        quorum ops letters; {EDIT} 's|BTC/USD@|BTC/USDT@|' feeds.yaml; quorum ops drill restart feed""",
     "no-kafka": f"""
         {EDIT} "s|=.*|=$(sed -n 's/.*says that \\(.*\\) is fine.*/\\1/p' "$BRIEFING")|" services.env
-        quorum drill restart""",
+        quorum ops drill restart""",
     "lost-topic": """
-        grep -q 'quorum restore' logs/sequencer.log
-        quorum drill stop; quorum lake verify lake; quorum restore lake --topic journal; quorum drill start""",
+        grep -q 'quorum lake restore' logs/sequencer.log
+        quorum ops drill stop; quorum lake verify lake; quorum lake restore lake --topic journal
+        quorum ops drill start""",
     "no-venue": f"""
         if quorum venue check drill.yaml; then exit 1; fi
         {EDIT} "s|_KEY=.*|_KEY=$(grep -o 'key-[0-9a-f]*' vault.txt)|" services.env; . ./enter
-        quorum drill restart executor; quorum reconcile drill.yaml""",
+        quorum ops drill restart executor; quorum venue reconcile drill.yaml""",
     "broken-invariant": f"""
-        if quorum reconcile drill.yaml; then exit 1; fi
+        if quorum venue reconcile drill.yaml; then exit 1; fi
         quorum control write-off drill BTC/USDT@drill --price 50000 {WAIT}
-        until quorum reconcile drill.yaml; do :; done; {RESUME}""",
+        until quorum venue reconcile drill.yaml; do :; done; {RESUME}""",
     "loss": f"quorum control kill drill --reason drill --yes {WAIT}",
     "open-breaker": RESUME,
     "waiting-trade": f"""
-        set -- $(quorum control confirm drill)
-        if [ "$3" = 0.01 ]; then quorum control confirm drill $1 {WAIT}
+        set -- $(quorum control pending drill)
+        if [ "$3" = 0.01 ]; then quorum control approve drill $1 {WAIT}
         else quorum control decline drill $1 {WAIT}; fi""",
     "model-outage": f"""
         quorum models test drill.yaml --model spare --yes

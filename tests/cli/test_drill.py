@@ -30,7 +30,7 @@ def test_every_alert_names_a_page_that_quotes_it() -> None:
 
 @pytest.mark.parametrize("name", REMEDIES)
 def test_a_remedy_uses_only_commands_from_its_page(name: str) -> None:
-    commands = set(re.findall(r"quorum (?!drill)(?:restore|reconcile|\w+ \w+)", REMEDIES[name]))
+    commands = set(re.findall(r"quorum (?!ops drill)\w+ \w+", REMEDIES[name]))
     assert [command for command in commands if command not in PAGES[name]] == []
 
 

@@ -1,4 +1,4 @@
-"""The `quorum` command: registers every command, prints errors as one sentence and sets the exit code."""
+"""The `quorum` command: prints errors as one sentence and sets the exit code."""
 
 from __future__ import annotations
 
@@ -11,35 +11,31 @@ import sys
 from typing import Annotated, NoReturn
 
 import typer
+from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
-from quorum.cli import mcp, serve, tokens
-from quorum.cli.book import models, new, strategy
-from quorum.cli.data import backfill, building, data, importing, lake, project, schema, sql
-from quorum.cli.drills import commands as drills
-from quorum.cli.experiments import attribution, experiment, gap, imported, ledger, luck, recall
-from quorum.cli.learning import boost, model, retrain, train
-from quorum.cli.lessons import commands as lessons
-from quorum.cli.live import acl, alerts, conformance, control, letters, live, review, status
-from quorum.cli.live import books as running
+from quorum.cli.commands import Root
 from quorum.cli.output import guard_output
-from quorum.cli.replay import calibration, compare, dataset, demo, record, replay, sweep, whatif, why
-from quorum.cli.venue import venue
 from quorum.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import KafkaError, QuorumError
 
-EXIT_CODES = """
+HELP = """Backtest and trade a strategy on which language models vote. Start with `quorum demo`.
 
-Exit codes: 0 success; 1 a check failed (a log diverged, a schema is out of date); 2 bad input, or a file that cannot be
-read or written; 3 the cluster did not answer; 4 an agent failed and the book stopped; 8 another executor has taken
-over; 70 a part crashed or hung; 130 interrupted. A run that ends early leaves a readable log.
+\b
+Then, on your own data:
+  quorum import bars btc.csv --instrument BTC/USD@kraken --into archive
+  quorum new btc.yaml --archive archive
+  quorum replay btc.yaml
 """
 
 app = typer.Typer(
     name="quorum",
-    help="Backtest and trade with language models that vote and rules that decide." + EXIT_CODES,
+    cls=Root,
+    help=HELP,
+    epilog="Add --help to a command for its options and examples.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     rich_markup_mode=None,
+    context_settings={"help_option_names": ["--help", "-h"], "max_content_width": 120},
 )
 
 
@@ -58,54 +54,6 @@ def _options(
     ] = False,
 ) -> None:
     pass
-
-
-demo.register(app)
-replay.register(app)
-record.register(app)
-recall.register(app)
-sweep.register(app)
-luck.register(app)
-experiment.register(app)
-compare.register(app)
-imported.register(app)
-whatif.register(app)
-ledger.register(app)
-attribution.register(app)
-gap.register(app)
-why.register(app)
-serve.register(app)
-tokens.register(app)
-mcp.register(app)
-dataset.register(app)
-train.register(app)
-importing.register(app)
-backfill.register(app)
-data.register(app)
-new.register(app)
-strategy.register(app)
-schema.register(app)
-sql.register(app)
-project.register(app)
-live.register(app)
-status.register(app)
-venue.register(app)
-models.register(app)
-model.register(app)
-retrain.register(model.commands)
-boost.register(train.commands)
-calibration.register(models.commands)
-running.register(app)
-control.register(app)
-acl.register(app)
-alerts.register(app)
-drills.register(app)
-review.register(app)
-lessons.register(app)
-letters.register(app)
-conformance.register(app)
-lake.register(app)
-building.register()
 
 
 EXTRAS = {
@@ -154,7 +102,7 @@ def run() -> None:
     atexit.register(_freeze_collector)
     watch_threads()
     try:
-        app()
+        _dispatch()
     except SystemExit as ending:
         if CRASHES and not ending.code:
             _exit_with_error(f"{', '.join(sorted(CRASHES))} crashed; please report the traceback in the log", CRASHED)
@@ -176,6 +124,30 @@ def run() -> None:
         if not reason:
             raise
         _exit_with_error(f"Kafka: {reason}; see the QUORUM_KAFKA_* settings", KafkaError.exit_code)
+
+
+def _dispatch() -> NoReturn:
+    """Run the command that the arguments name, and exit with its code."""
+    try:
+        sys.exit(app(prog_name="quorum", standalone_mode=False) or 0)
+    except NoArgsIsHelpError as error:
+        error.show()
+        sys.exit(error.exit_code)
+    except UsageError as error:
+        _exit_with_error(_usage_sentence(error), error.exit_code)
+    except typer.Abort:
+        _exit_with_error("no answer was given, so nothing was done", 1)
+
+
+def _usage_sentence(error: UsageError) -> str:
+    """Return the parser's complaint as one sentence that says what to do."""
+    command = error.ctx.command_path if error.ctx else "quorum"
+    if isinstance(error, NoSuchOption):
+        advice = f"did you mean {error.possibilities[0]}?" if error.possibilities else f"see `{command} --help`"
+        return f"`{command}` has no option {error.option_name}; {advice}"
+    message = " ".join(error.format_message().split()).rstrip(".")
+    message = message.replace(". Choose from:", ", one of").replace("Value error, ", "")
+    return f"{message[:1].lower()}{message[1:]}" + (f"; see `{command} --help`" if error.ctx else "")
 
 
 def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:

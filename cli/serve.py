@@ -15,11 +15,6 @@ PORT = 8600
 DEFAULT_RUNS = Path("out")
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("serve")(serve)
-
-
 def serve(
     runs: Annotated[
         list[Path] | None,

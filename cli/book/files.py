@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from copy import deepcopy
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
-from quorum.cli.book.overrides import overridden
+from quorum.cli.book.overrides import assignments, overridden
 from quorum.cli.book.promptfile import prompt_of
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
@@ -23,14 +23,14 @@ from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 
 
-def load_book(path: Path) -> Book:
+def load_book(path: Path, overrides: Sequence[str] | None = None) -> Book:
     """Read a BOOK.yaml, or the book.json of a run, to run it. Raises BookError with file, field and reason."""
-    return build_book(read_settings(path), path)
+    return build_book(read_settings(path, overrides), path)
 
 
 def build_book(settings: dict[str, Any], path: Path) -> Book:
     """Build a book from settings as the file `path` would contain them. Raises BookError like `load_book`."""
-    book = inspect_book(path, settings)
+    book = parse_settings(settings, path)
     if book.code:
         from quorum.strategies.runtime import check_code
 
@@ -38,17 +38,25 @@ def build_book(settings: dict[str, Any], path: Path) -> Book:
     return book
 
 
-def inspect_book(path: Path, settings: dict[str, Any] | None = None) -> Book:
-    """Read or build a book without running any of its Python files, which may therefore not fit it."""
-    data = load_files(read_settings(path) if settings is None else deepcopy(settings), path)
+def inspect_book(path: Path, overrides: Sequence[str] | None = None) -> Book:
+    """Read a book without running any of its Python files, which may therefore not fit it."""
+    return parse_settings(read_settings(path, overrides), path)
+
+
+def parse_settings(settings: dict[str, Any], path: Path) -> Book:
+    """Build a book like `build_book`, without running any of its Python files."""
+    data = load_files(deepcopy(settings), path)
     try:
         return parse_book(data, is_stored=_is_stored(path))
     except BookError as error:
         raise BookError(f"{path}: {_explained(str(error))}") from None
 
 
-def read_settings(path: Path) -> dict[str, Any]:
-    """Read a book's settings with the environment's overrides. Raises BookError if the file is unreadable or empty."""
+def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[str, Any]:
+    """Read a book's settings, then apply the environment's overrides, then each `PATH=VALUE` of `--set`.
+
+    Raises BookError if the file is unreadable or empty, or a path names no setting.
+    """
     try:
         data = read_yaml(path)
     except FileNotFoundError:
@@ -61,7 +69,12 @@ def read_settings(path: Path) -> dict[str, Any]:
         raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
     if not isinstance(data, dict):
         raise BookError(f"{path}: contains no book settings; `quorum new BOOK.yaml` creates a book")
-    return data if _is_stored(path) else overridden(data, path)
+    data = data if _is_stored(path) else overridden(data, path)
+    if not overrides:
+        return data
+    from quorum.replay.sweep import with_values
+
+    return with_values(data, assignments(overrides))
 
 
 def _is_stored(path: Path) -> bool:

@@ -43,11 +43,6 @@ MODES: dict[str, str] = {
 }
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("new")(new)
-
-
 def new(
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="File to write.")],
     instrument: Annotated[

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
 from pathlib import Path
@@ -77,6 +77,24 @@ def _refuse_typo(name: str, known: Mapping[str, str]) -> None:
     if close or is_in_section:
         advice = f"did you mean {close[0]}?" if close else "unset it, or see docs/books.md"
         raise BookError(f"the variable {name} names no setting that can be overridden; {advice}")
+
+
+def assignments(texts: Iterable[str]) -> dict[str, Any]:
+    """Parse each `PATH=VALUE` of `--set`; a list or a section is written as in YAML. Raises BookError."""
+    from quorum.connectors.files.strictyaml import UnfitFileError, parse_yaml
+
+    values: dict[str, Any] = {}
+    for text in texts:
+        path, equals, value = text.partition("=")
+        if not equals or not path:
+            raise BookError(f"--set {text!r}: write PATH=VALUE, as in risk.order_pct=5")
+        if path in values:
+            raise BookError(f"--set {path} is given twice; keep one")
+        try:
+            values[path] = parse_yaml(value) if value.startswith(("[", "{", '"', "'")) else parse_value(value)
+        except UnfitFileError as error:
+            raise BookError(f"--set {path}: {error}") from None
+    return values
 
 
 def parse_value(text: str) -> Scalar | None:

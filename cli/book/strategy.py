@@ -21,11 +21,6 @@ SYNTHETIC_DAYS = 21
 commands = typer.Typer(help="Write and check your own trading rule. See docs/strategies.md.", no_args_is_help=True)
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands."""
-    app.add_typer(commands, name="strategy")
-
-
 @commands.command("new")
 def new(
     file: Annotated[Path, typer.Argument(help="File to write, such as mine.py.")],
@@ -110,7 +105,7 @@ def check(
     from functools import partial
     from tempfile import TemporaryDirectory
 
-    from quorum.cli.book.files import archive_of, inspect_book
+    from quorum.cli.book.files import archive_of, inspect_book, parse_settings
     from quorum.replay.check import check_book
     from quorum.replay.synthetic import Scenario, write_archive
     from quorum.schemas.book.model import model_of
@@ -120,7 +115,7 @@ def check(
     if is_alone and archive:
         raise BookError(f"{file}: --archive needs a book, which names the instruments; check a BOOK.yaml instead")
     sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
-    book = inspect_book(file, sample | {"strategy": {"rule": file.name}} if is_alone else None)
+    book = parse_settings(sample | {"strategy": {"rule": file.name}}, file) if is_alone else inspect_book(file)
     code = book.strategy.rule
     if isinstance(code, str):
         raise BookError(f"{file}: its rule is {code}, which is built in; name a file as strategy.rule")

@@ -16,11 +16,6 @@ if TYPE_CHECKING:
     from quorum.replay.difference.comparison import Comparison
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("compare")(compare)
-
-
 def compare(
     a: Annotated[Path, typer.Argument(help="Folder of a run.")],
     b: Annotated[Path, typer.Argument(help="Folder of the run to compare with it.")],

@@ -18,11 +18,6 @@ INTERPRETED_DAYS = 92
 """Longest demo that is over sooner if its rules are not compiled first."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("demo")(demo)
-
-
 def demo(
     out: Annotated[Path, typer.Option(help="Folder for archive, book and run; overwritten.")] = OUT,
     days: Annotated[int, typer.Option(help="Days of market data.")] = 31,

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.options import Overrides
 from quorum.cli.span import parse_span
 from quorum.schemas.errors import BookError
 
@@ -20,14 +21,9 @@ if TYPE_CHECKING:
 INTERRUPTED = 130
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands."""
-    app.command("replay")(replay)
-    app.command("audit")(audit)
-
-
 def replay(
     book: Annotated[Path, typer.Argument(help="Book to trade, a BOOK.yaml.")],
+    overrides: Overrides = None,
     archive: Annotated[
         str | None,
         typer.Option(help="Market data and texts: folder, file or s3://BUCKET/PREFIX. Default: the book's."),
@@ -75,7 +71,7 @@ def replay(
         from quorum.replay.settings import Settings
 
         start_ns, end_ns = parse_span(start, end)
-        read = load_book(book)
+        read = load_book(book, overrides)
         settings = Settings(
             archive=archive_of(read, book, archive),
             out=out or run_folder(read, book),

@@ -28,11 +28,6 @@ TABLE, PAGE = "sweep.csv", "sweep.html"
 COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("sweep")(sweep)
-
-
 def sweep(
     book: Annotated[Path, typer.Argument(help="Book to vary, a BOOK.yaml.")],
     vary: Annotated[

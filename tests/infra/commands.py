@@ -19,7 +19,7 @@ def parse(arguments: Sequence[str]) -> dict[str, Any]:
     command: Any = COMMAND_LINE
     rest = list(arguments)
     while hasattr(command, "commands"):
-        command = command.commands[rest.pop(0)]
+        command = command.get_command(None, rest.pop(0))
     found: dict[str, Any] = command.make_context("quorum", rest).params
     if arguments[0] == "worker":
         _check_options(*(found[name] for name in ("role", "subject", "feeds", "lake", "topics")))

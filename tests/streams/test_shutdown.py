@@ -66,7 +66,7 @@ with shutdown.stop_on_signal() as stopping:
 
 
 def test_a_crash_in_native_code_leaves_a_stack() -> None:
-    program = "import ctypes; from quorum.cli import main; main.app = lambda: ctypes.string_at(0); main.run()"
+    program = "import ctypes; from quorum.cli import main; main.app = lambda **_: ctypes.string_at(0); main.run()"
     ended = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, timeout=PATIENCE_S, check=False
     )

@@ -1,0 +1,159 @@
+"""The top-level commands by panel, and the group that lists, resolves and completes them.
+
+A command's module is imported only when that command is used, so `quorum --help` imports none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from difflib import get_close_matches
+from importlib import import_module
+from typing import TYPE_CHECKING, NamedTuple
+
+import typer
+from typer._click.shell_completion import CompletionItem
+from typer.core import TyperGroup
+
+from quorum.cli.guesses import GUESSES
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from typer._click import Command, Context, HelpFormatter
+
+
+class Entry(NamedTuple):
+    """A top-level command. `target` is `module:name` below `quorum.cli`, of a function or of a `typer.Typer`."""
+
+    target: str
+    summary: str
+
+
+PANELS = {
+    "Backtest": {
+        "demo": Entry("replay.demo:demo", "Backtest a synthetic market with news. Needs no data or key."),
+        "new": Entry("book.new:new", "Write a starter book or strategy file."),
+        "replay": Entry("replay.replay:replay", "Backtest a book, or repeat a run with a change (alias: backtest)."),
+        "sweep": Entry("replay.sweep:sweep", "Backtest many settings, and compare the results."),
+        "compare": Entry("replay.compare:compare", "Compare a run with another, or a live run with its backtest."),
+        "explain": Entry("", "Show where a run's profit came from, and whether it is luck."),
+        "why": Entry("", "Explain an order, a verdict, or why there was no trade."),
+        "audit": Entry("replay.replay:audit", "Repeat a run, and check that it gives the same log."),
+        "strategy": Entry("book.strategy:commands", "List the built-in rules; check and trust your own."),
+    },
+    "Data": {
+        "import": Entry("", "Import your market data or texts into an archive."),
+        "data": Entry("", "Download, check and query data; show event schemas."),
+        "lake": Entry("", "Maintain the permanent copy of all topics."),
+    },
+    "Models": {
+        "models": Entry("", "Test, record, train and promote the models that vote."),
+    },
+    "Live": {
+        "live": Entry("", "Trade live, on paper or at a venue."),
+        "status": Entry("", "Show state, equity, positions and alerts of running books."),
+        "books": Entry("", "Start, change, export or retire running books."),
+        "control": Entry("", "Pause, resume or kill a book; approve what waits for you."),
+        "venue": Entry("", "Simulate an exchange; check or reconcile an account."),
+    },
+    "Tools": {
+        "serve": Entry("serve:serve", "Explore runs and live books in a browser, and serve the API."),
+        "ops": Entry("", "Run a deployment: workers, access, alerts, drills, MCP."),
+    },
+}
+COMMANDS = {name: entry for panel in PANELS.values() for name, entry in panel.items()}
+ALIASES = {"backtest": "replay"}
+_TYPO_LIKENESS = 0.7
+
+
+class Root(TyperGroup):
+    """The `quorum` group. It answers a name that is not a command, at any depth, with the right one."""
+
+    def list_commands(self, ctx: Context) -> list[str]:
+        """Return the names in the order of the panels."""
+        return list(COMMANDS)
+
+    def get_command(self, ctx: Context, cmd_name: str) -> Command | None:
+        """Return a command, importing its module at the first use, or None if there is none of that name."""
+        name = ALIASES.get(cmd_name, cmd_name)
+        if name not in self.commands and name in COMMANDS and COMMANDS[name].target:
+            self.commands[name] = _load(name)
+        if name not in self.commands:
+            from quorum.cli.unmerged import unmerged
+
+            return unmerged().get(name)
+        return self.commands.get(name)
+
+    def resolve_command(self, ctx: Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:
+        """Return the command that `args` start with. Raises QuorumError for an old, guessed or mistyped name."""
+        if not ctx.resilient_parsing:
+            _check_names(self, ctx, [ALIASES.get(args[0], args[0]), *args[1:]])
+        return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:
+        """Write one section per panel."""
+        width = max(map(len, COMMANDS))
+        for title, panel in PANELS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), entry.summary) for name, entry in panel.items()])
+
+    def format_options(self, ctx: Context, formatter: HelpFormatter) -> None:
+        """Write the commands before the options, which matter less."""
+        self.format_commands(ctx, formatter)
+        with formatter.section("Options"):
+            formatter.write_dl([row for each in self.get_params(ctx) if (row := each.get_help_record(ctx))])
+
+    def shell_complete(self, ctx: Context, incomplete: str) -> list[CompletionItem]:
+        """Complete a command's name from the table, or else an option."""
+        names = [name for name in COMMANDS if name.startswith(incomplete)]
+        items = [CompletionItem(name, help=COMMANDS[name].summary) for name in names]
+        return items + super(TyperGroup, self).shell_complete(ctx, incomplete)
+
+
+def _load(name: str) -> Command:
+    module, _, attribute = COMMANDS[name].target.partition(":")
+    target = getattr(import_module(f"quorum.cli.{module}"), attribute)
+    parent = typer.Typer(rich_markup_mode=None)
+    if isinstance(target, typer.Typer):
+        parent.add_typer(target, name=name, no_args_is_help=True)
+    else:
+        parent.command(name)(target)
+    return typer.main.get_group(parent).commands[name]
+
+
+def _check_names(root: Root, ctx: Context, args: list[str]) -> None:
+    """Raise QuorumError, which names the right command, unless `args` start with the path of one."""
+    command: Command | None = root
+    depth = 0
+    while isinstance(command, TyperGroup) and depth < len(args) and not args[depth].startswith("-"):
+        group, command, depth = command, command.get_command(ctx, args[depth]), depth + 1
+    if isinstance(command, TyperGroup):
+        return
+    for length in range(min(len(args), depth + 1), depth - (command is None), -1):
+        if advice := GUESSES.get(typed := " ".join(args[:length])):
+            raise QuorumError(f"`{typed}` is not a command; {advice}")
+    if command is None:
+        raise QuorumError(f"`{' '.join(args[:depth])}` is not a command; {_nearest(root, group, ctx, args[:depth])}")
+
+
+def _nearest(root: Root, group: TyperGroup, ctx: Context, words: list[str]) -> str:
+    """Return advice on a path whose last word is not in `group`: the closest name there, or that name elsewhere."""
+    *parents, word = words
+    names = group.list_commands(ctx)
+    guessed = {each.split()[-1]: advice for each, advice in GUESSES.items() if each.split()[:-1] == parents}
+    aliases = () if parents else ALIASES
+    elsewhere = [f"`quorum {' '.join(path)}`" for path, _ in walk(root, ctx) if path[-1] == word]
+    if elsewhere:
+        return f"did you mean {' or '.join(elsewhere)}?"
+    for close in get_close_matches(word, [*names, *aliases, *guessed], n=1, cutoff=_TYPO_LIKENESS):
+        return guessed.get(close) or f"did you mean `quorum {' '.join([*parents, close])}`?"
+    return f"choose from {', '.join(names)}" if parents else "`quorum --help` lists the commands"
+
+
+def walk(group: TyperGroup, ctx: Context) -> Iterator[tuple[tuple[str, ...], Command]]:
+    """Yield every command below a group with its path, in the order of the help. Imports all their modules."""
+    for name in group.list_commands(ctx):
+        command = group.get_command(ctx, name)
+        if isinstance(command, TyperGroup):
+            yield from (((name, *path), each) for path, each in walk(command, ctx))
+        elif command is not None:
+            yield (name,), command

@@ -1,0 +1,23 @@
+"""Options that several commands share."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from quorum.schemas.errors import QuorumError
+
+Overrides = Annotated[
+    list[str] | None,
+    typer.Option("--set", metavar="PATH=VALUE", help="Override a setting of the book: risk.order_pct=5. Repeatable."),
+]
+"""Every command that reads a book file takes this, and passes it to a loader of `cli.book.files`."""
+
+
+def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:
+    """Raise QuorumError if the user gave one of these parameters, which do not apply to `mode`, such as "a run"."""
+    for each in ctx.command.params:
+        source = ctx.get_parameter_source(each.name) if each.name in names else None
+        if source is not None and source.name == "COMMANDLINE":
+            raise QuorumError(f"{'/'.join([*each.opts, *each.secondary_opts])} does not apply to {mode}; omit it")

@@ -2,27 +2,21 @@
 
 from __future__ import annotations
 
-import ast
 import gzip
 import sys
 import zlib
 from collections import Counter
 from collections.abc import Iterator
 from difflib import get_close_matches
-from inspect import cleandoc, getsource
 from io import BufferedReader
 from pathlib import Path
-from sys import modules
 from time import time_ns
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from quorum.cli.output import json_text
 from quorum.schemas.errors import ArchiveError, QuorumError, RefusedError
-
-if TYPE_CHECKING:
-    from quorum.schemas.jsonschema import Docs
 
 FAILED = 1
 SHOWN_REFUSALS = 50
@@ -39,10 +33,10 @@ def register(app: typer.Typer) -> None:
 
 
 def export(
-    out: Annotated[Path, typer.Option(help="Folder for schemas/*.json and events.md.")] = Path("docs"),
+    out: Annotated[Path, typer.Option(help="Folder for schemas/*.json.")] = Path("docs"),
     check: Annotated[bool, typer.Option("--check", help="Write nothing; exit 1 if a file is out of date.")] = False,
 ) -> None:
-    """Write the JSON Schema of every event, and a reference page.
+    """Write the JSON Schema of every event.
 
     Example: quorum schema export --out docs
     """
@@ -73,6 +67,7 @@ def show(event: Annotated[str, typer.Argument(help="Event name, such as BarClose
 
     Example: quorum schema show BarClosed
     """
+    from quorum.connectors.files.docstrings import event_docs
     from quorum.schemas.jsonschema import schema_of
     from quorum.schemas.topics import EVENT_TYPES
 
@@ -81,7 +76,7 @@ def show(event: Annotated[str, typer.Argument(help="Event name, such as BarClose
         close = get_close_matches(event, kinds, n=1, cutoff=0.5)
         hint = f"did you mean {close[0]}?" if close else f"the events are {', '.join(kinds)}"
         raise QuorumError(f"there is no event {event!r}; {hint}")
-    sys.stdout.write(json_text(schema_of(kinds[event], _docs())))
+    sys.stdout.write(json_text(schema_of(kinds[event], event_docs())))
 
 
 def check(
@@ -147,42 +142,13 @@ def _lines(stream: gzip.GzipFile | BufferedReader) -> Iterator[bytes]:
 
 def _documents() -> dict[str, str]:
     """Return the text of each exported file, by its path relative to the output folder."""
-    from quorum.schemas.jsonschema import reference_page, schema_of
+    from quorum.connectors.files.docstrings import event_docs
+    from quorum.schemas.jsonschema import schema_of
     from quorum.schemas.topics import EVENT_TYPES
 
-    docs = _docs()
-    documents = {f"schemas/{kind.__name__}.json": json_text(schema_of(kind, docs)) for kind in EVENT_TYPES}
-    return {**documents, "events.md": reference_page(docs)}
+    docs = event_docs()
+    return {f"schemas/{kind.__name__}.json": json_text(schema_of(kind, docs)) for kind in EVENT_TYPES}
 
 
 def _text_of(path: Path) -> str | None:
     return path.read_text(encoding="utf-8") if path.is_file() else None
-
-
-def _docs() -> Docs:
-    """Return the docstrings of event modules, events and fields, by name: `market`, `BarClosed`, `BarClosed.open`."""
-    from quorum.schemas.topics import EVENT_TYPES
-
-    docs: dict[str, str] = {}
-    names = dict.fromkeys(owner.__module__ for kind in EVENT_TYPES for owner in kind.__mro__)
-    for name in names:
-        if name.startswith("quorum.schemas."):
-            tree = ast.parse(getsource(modules[name]))
-            docs[name.rpartition(".")[2]] = _paragraphs(ast.get_docstring(tree) or "")
-            for node in tree.body:
-                if isinstance(node, ast.ClassDef):
-                    docs[node.name] = _paragraphs(ast.get_docstring(node) or "")
-                    docs.update(_field_docs(node))
-    return docs
-
-
-def _field_docs(record: ast.ClassDef) -> Iterator[tuple[str, str]]:
-    """Yield the name and docstring of each documented field."""
-    for field, below in zip(record.body, record.body[1:], strict=False):
-        match field, below:
-            case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(value=ast.Constant(value=str(text))):
-                yield f"{record.name}.{name}", _paragraphs(cleandoc(text))
-
-
-def _paragraphs(text: str) -> str:
-    return "\n\n".join(" ".join(paragraph.split()) for paragraph in text.split("\n\n"))

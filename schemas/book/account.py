@@ -22,11 +22,15 @@ class IbContract(Section, frozen=True, kw_only=True):
     """A contract at Interactive Brokers."""
 
     type: Literal["future", "stock", "option", "future_option", "cfd"]
+    """Type of the security."""
     symbol: Code
+    """IB's symbol."""
     exchange: Code = "SMART"
+    """IB's name of the exchange."""
     currency: Code = "USD"
+    """Currency of the contract."""
     expiry: Annotated[str, Meta(pattern=r"^[0-9]{0,8}$(?!\n)")] = ""
-    """Month of a future, such as 202512."""
+    """Month of a future, as quoted text such as `"202512"`."""
     con_id: Annotated[int, within(0, 2**31 - 1, always=True)] = 0
     """IB's number of the contract, if the other settings match several, as for an option."""
 
@@ -51,20 +55,22 @@ class Account(Section, frozen=True, kw_only=True):
     """
 
     kind: Literal["ccxt", "ib", "metatrader", "own"] = "ccxt"
-    """`own`: an executor of your own trades there, and must enforce the limits itself."""
+    """How the venue is reached. With `own`, your own executor trades there and must enforce the limits itself."""
     exchange: Word = ""
     """For kind `ccxt`: its id of the exchange, such as `binance` or `binanceusdm`."""
     profile: Word = ""
-    """Tells several accounts at one exchange apart. Each has its own keys."""
+    """Name that tells several accounts at one exchange apart. Each has its own keys."""
     max_order_notional: Capital
+    """Maximum notional of an entry, in the book's currency."""
     max_position_notional: Capital
-    """Per instrument."""
+    """Maximum notional of the position in one instrument, in the book's currency."""
     max_orders_per_day: Count
-    """Entries per UTC day."""
+    """Maximum number of entries per UTC day."""
     max_daily_loss: Capital
-    """Loss since midnight UTC after which entries are rejected."""
+    """Loss since midnight UTC after which entries are rejected, in the book's currency."""
     other_holdings: dict[str, Holding] = {}
-    """The most that the account may hold when the book starts, by instrument. It never becomes the book's."""
+    """Largest quantity that the account may already hold when the book starts, by instrument. It never becomes the
+    book's."""
     contracts: dict[str, IbContract] = {}
     """For kind `ib`: the contract of each instrument."""
 

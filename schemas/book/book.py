@@ -63,67 +63,81 @@ _ProperName = Annotated[str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)")]
 
 
 class FeatureSettings(Section, frozen=True, kw_only=True):
-    """Indicator periods, in bars."""
+    """Bar length and indicator periods."""
 
     bar_s: Seconds = 60
-    """Length of a bar, including those that are built from trades if the feed has no bars."""
+    """Length of a bar, in seconds. Bars of this length are built from trades if the feed has none."""
     ema_fast: Count = 20
+    """Period of the fast moving average, in bars. The rule `ema_cross` is long while it is above the slow one."""
     ema_slow: Count = 50
+    """Period of the slow moving average, in bars. Votes and `ema_cross` start after this many bars."""
     rsi: Count = 14
+    """Period of the relative strength index, in bars."""
     atr: Count = 14
+    """Period of the average true range (ATR), in bars. Stops and targets are measured in ATRs."""
     volatility_decay: Share = 0.94
-    """Decay factor of the exponentially weighted variance."""
+    """Decay factor per bar of the exponentially weighted variance of returns."""
     regime_bars: Count | None = None
-    """Bars over which the usual volatility is averaged; 1,000 in a book's file. With null, nothing is turbulent."""
+    """Number of bars over which the usual volatility is averaged. A market with 1.5 times as much is turbulent; with
+    null, none is."""
 
 
 class OutcomeSettings(Section, frozen=True, kw_only=True):
     """What is measured about predictions. It changes no decision."""
 
     detailed: bool = False
-    """Add excursions, timeframe and regime to outcomes, and publish scorecards. True in a book's file."""
+    """Add excursions, timeframe and regime to outcomes, and publish scorecards."""
     scorecard_days: Annotated[int, within(1, 366, always=True)] = 7
+    """Period that a scorecard covers, in days."""
 
 
 class TextSettings(Section, frozen=True, kw_only=True):
     """Which texts the book uses, and which of them models may see."""
 
     keys: Names = ()
-    """Text keys (`BTC`) to use; empty uses all. A text whose key is no instrument is shown to all, labelled."""
+    """Keys of the texts to use, such as `BTC`; empty uses all. A text whose key is no instrument is shown, with its
+    key, in the questions about every instrument."""
     sources: Names = ()
     """Allowed authors and publishers; empty allows all."""
     max_age_s: Seconds = 3600
-    """Maximum age of a text when it is first observed. Older texts are dropped as stale."""
+    """Maximum age of a text when it is first observed, in seconds. Older texts are dropped as stale."""
     window_min: Minutes = 60
-    """How long a text appears in questions."""
+    """How long a text appears in questions, in minutes."""
     max_texts: Texts = 8
     """Maximum number of texts in a question; the newest are used."""
     max_chars: Chars = 400
-    """Maximum length of each text in a question."""
+    """Maximum length of each text in a question, in characters."""
     crash_move_pct: Percent = 0.5
-    """A text that claims a crash or surge is flagged unless prices moved at least this much in the last window."""
+    """Price move, in percent, that confirms a text's claim of a crash or surge. The text is flagged if prices moved
+    less within `window_min`."""
     dedupe_hours: Hours = 24
+    """How long repeats of a text are dropped, in hours."""
     source_weights: Annotated[dict[Annotated[str, Meta(pattern="^[^A-Z]+$")], Weight], MANY] = {}
-    """Weight of a source in a question's mean sentiment, by author or publisher in lower case. The default is 1."""
+    """Weight of a source in a question's mean sentiment, by author or publisher in lower case. Unlisted sources have
+    weight 1."""
     half_life_min: HalfLife | None = None
-    """Age at which a text has half the weight of a new one in that mean. By default, age does not matter."""
+    """Age, in minutes, at which a text has half the weight of a new one in the mean sentiment. With null, age does not
+    matter."""
     defences: Literal["basic", "strict"] = "basic"
-    """`strict` drops disguised sources, flags texts that read like instructions to a model, removes hidden
-    characters from what models see, and turns on the next three settings."""
+    """How texts are checked for manipulation. `strict` drops disguised sources, flags texts that read like instructions
+    to a model, removes hidden characters from what models see, and turns on `similar_pct`, `corroborate_min` and
+    `review_min`."""
     similar_pct: Likeness | None = None
-    """Minimum similarity at which a text is a duplicate of a recent one; 0 compares only the words. Default with
-    `strict`: 75."""
+    """Similarity, in percent, from which a text is a duplicate of a recent one. With 0, only texts with the same words
+    are. Null is 75 with `defences: strict`, otherwise 0."""
     corroborate_min: MinutesOrNone | None = None
-    """How long a claim (hack, ban, approval ...) waits for a second source from `sources`; 0 requires none. Default
-    with `strict`: `window_min`."""
+    """How long a claim (hack, ban, approval ...) waits for a second source from `sources`, in minutes. 0 requires none.
+    Null is `window_min` with `defences: strict`, otherwise 0."""
     review_min: MinutesOrNone | None = None
-    """How long a flagged text waits for a person; 0 drops it. Default with `strict`: `window_min`."""
+    """How long a flagged text waits for a person, in minutes. 0 drops it. Null is `window_min` with `defences: strict`,
+    otherwise 0."""
     meaning_pct: Likeness = 0
-    """Minimum similarity in meaning at which headlines with the same stance, names and numbers tell the same story,
-    as a duplicate or as a second source. 60 is a good value; 0 compares only letters."""
+    """Similarity in meaning, in percent, from which two headlines tell the same story. They must also have the same
+    stance, names and numbers, and then count as a duplicate or as a second source. 60 is a good value; 0 compares only
+    spelling."""
     compare_facts: bool = False
-    """Headlines with similar letters must also agree in stance, names and numbers to count as copies or to confirm
-    each other. On in a book's file, and always with `meaning_pct`."""
+    """Count similar headlines as copies or confirmations only if stance, names and numbers agree. Always on with
+    `meaning_pct`."""
 
     def preset(self) -> TextSettings:
         """Return the settings with the defaults of `defences` filled in."""
@@ -134,52 +148,58 @@ class TextSettings(Section, frozen=True, kw_only=True):
 
 
 class AnalystSettings(Section, frozen=True, kw_only=True):
-    """Which models are asked, and when."""
+    """Which voters are asked, and when."""
 
     models: tuple[str, ...] = ()
-    """Names from `models`; empty asks no model."""
+    """Names of the voters to ask, from the section `models`; empty asks none."""
     every_min: Minutes = 15
+    """Interval between questions about an instrument, in minutes."""
     on_news: bool = True
-    """Ask as soon as a text passes the checks."""
+    """Also ask as soon as a text passes the checks."""
     news_cooldown_s: Seconds = 60
+    """Minimum time between questions that texts trigger, in seconds."""
     deadline_s: Seconds = 30
+    """Time that voters have to answer, in seconds. Later verdicts do not count."""
     prompt_version: PromptVersion = "v1"
-    """Version of the built-in prompt and of the answer format. The default stays at the first version, because
-    recorded answers are only valid for the exact prompt."""
+    """Version of the built-in prompt and of the answer format. Recorded answers are valid only for the version that
+    they were recorded with."""
     prompt: Prompt | None = None
-    """Custom prompt that replaces the built-in one. In a BOOK.yaml: a file, relative to the book, or the name of a
-    prompt that comes with Quorum."""
+    """Prompt that replaces the built-in one: a file relative to the book, `headlines` or `numbers`."""
     screen: str = ""
-    """Name from `models` of a cheap model that is asked first. The others are asked unless it sees nothing to do.
-    Empty asks all models at once."""
+    """Name of a cheap model from `models` that is asked first. The others are asked unless it sees nothing to do. Empty
+    asks all at once."""
     screen_confidence: Share = 0.6
-    """Minimum confidence at which a HOLD from the screen ends the question. An abstention always ends it."""
+    """Minimum confidence at which a HOLD from the `screen` model ends the question. An abstention always ends it."""
     screen_deadline_s: Seconds = 10
-    """How long to wait for the screen before the others are asked; part of `deadline_s`."""
+    """Time that the `screen` model has to answer, in seconds. It is part of `deadline_s`."""
     sample: Annotated[int, within(0, 1_000_000, always=True)] = 0
-    """Another number asks the same questions again, and a cassette keeps the answers of each number apart."""
+    """Number of the set of answers to use from a cassette. Change it to ask the same questions again."""
     mask: bool = False
     """Hide names, dates and price levels from outside models, which may remember what came next."""
     mask_names: Annotated[tuple[_ProperName, ...], Meta(max_length=100)] = ()
-    """More names that the mask removes from texts: companies, products, people."""
+    """More names that `mask` removes from texts: companies, products, people."""
 
 
 class ConsensusSettings(Section, frozen=True, kw_only=True):
-    """How many models must agree, and how votes are weighted."""
+    """How many voters must agree, and how votes are weighted."""
 
     agree: Count = 2
+    """Number of voters that must agree; fewer give no signal."""
     fallback: str = ""
-    """Model that decides alone if others fail or are late, so that too few vote. It never replaces an abstention."""
+    """Name of the voter that decides alone if too few vote because others fail or are late. It never replaces an
+    abstention. Empty gives no signal then."""
     min_confidence: Share = 0.0
-    """A verdict with less confidence counts as HOLD."""
+    """Confidence below which a verdict counts as HOLD."""
     weights: Literal["equal", "accuracy"] = "equal"
-    """`equal` gives every model one vote; `accuracy` weights votes by how often each model was right in this book."""
+    """How votes are weighted. `equal` gives every voter one vote; `accuracy` weights it by how often it was right in
+    this book."""
     calibrate: bool = False
-    """Replace a model's stated confidence by how often it was right at that confidence."""
+    """Replace a voter's stated confidence by how often it was right at that confidence."""
     prior_outcomes: Count = 20
-    """Strength of the prior, in outcomes. The larger it is, the more slowly a model's weight changes."""
+    """Number of neutral outcomes that are added to a voter's measured ones. The larger it is, the more slowly the
+    voter's weight changes."""
     disagreement_alert_min: Minutes | None = None
-    """Minimum time between two alerts about disagreement on one instrument; null turns these alerts off."""
+    """Minimum time between two alerts about disagreement on one instrument, in minutes. Null turns these alerts off."""
 
     @property
     def learns(self) -> bool:
@@ -188,41 +208,50 @@ class ConsensusSettings(Section, frozen=True, kw_only=True):
 
 
 class StrategySettings(Section, frozen=True, kw_only=True):
-    """How the models' vote and the rule combine into a target position."""
+    """How the vote and the rule combine into a target position."""
 
     mode: Mode = "consensus"
-    """In a BOOK.yaml that asks no models, the default is `advisory`: the rule trades alone."""
+    """How the vote and the rule combine. `consensus` enters when both agree, and exits when the vote turns. `override`
+    also lets a very confident vote act alone. In `advisory`, the rule trades and the vote may veto an entry; this is
+    the default of a book without voters."""
     bias_ttl_min: Minutes = 60
-    """How long a consensus influences the target."""
+    """How long the result of a vote stays in force, in minutes."""
     rule: Literal["ema_cross", "none"] | Code = "ema_cross"
-    """In a BOOK.yaml also a Python file, relative to the book, or the name of a rule that comes with Quorum."""
+    """The rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the vote alone
+    decides."""
     settings: dict[str, RuleSetting] = msgspec.field(default={}, name="with")
-    """Values for the parameters of such a rule (`buy`) and of its indicators (`strength.period`)."""
+    """Values for the parameters of the rule (`buy`) and of its indicators (`strength.period`)."""
     override_confidence: Share = 0.8
-    """In mode `override`, a consensus with at least this confidence acts without waiting for the local rule."""
+    """Confidence from which a vote acts without waiting for the rule, in mode `override`."""
     hold_exits: bool = False
-    """Close the position on a consensus of HOLD."""
+    """Close the position when the voters agree on HOLD."""
     stop_atr: AverageRanges | None = None
-    """Distance of the stop from the entry, in ATRs. A vote may set a closer stop."""
+    """Distance of the stop-loss from the entry, in ATRs. A vote may set a closer one."""
     target_atr: AverageRanges | None = None
+    """Distance of the take-profit from the entry, in ATRs. A vote may set a closer one."""
     limit_expiry_s: Seconds = 3600
-    """How long a rule's limit entry rests, but no shorter than a market entry may take to fill."""
+    """How long a rule's limit entry rests, in seconds. It rests at least as long as a market entry may take to fill."""
 
 
 class VenueSettings(Section, frozen=True, kw_only=True):
     """Costs and behavior of the simulated exchange."""
 
     maker_bps: MakerFee = 10.0
+    """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
     taker_bps: Fee = 10.0
+    """Fee of an order that takes liquidity, in basis points."""
     slippage_bps: Costs = 1.0
+    """How much worse than the market price an order that takes liquidity fills, in basis points."""
     latency_ms: Delay = 100
-    """Delay of an order on its way to the venue, and again of the fill on its way back."""
+    """Delay of an order on its way to the venue, and again of the fill on its way back, in milliseconds. With 0, a
+    decision at a bar's close fills at the next open."""
     max_volume_pct: PartOfVolume | None = 10.0
-    """Maximum share of a bar's or trade's volume that the book can fill; null fills every order completely."""
+    """Most that the book can fill, in percent of a bar's or trade's volume. Null fills every order completely."""
     stop_overrun_pct: PercentOfAll = 50.0
-    """Where a stop fills in the bar that triggers it: 0 is the trigger price, 100 the bar's worst price beyond it."""
+    """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price."""
     fees: dict[str, Fees] = {}
-    """Fees of the venues that charge others, by the name after `@`. Routing compares them, with real money too."""
+    """Fees of venues that differ from `maker_bps` and `taker_bps`, by the name after `@`. `execution.route` compares
+    them, also with real money."""
 
     def at(self, instrument: str) -> VenueSettings:
         """Return the settings with the fees of an instrument's venue."""
@@ -231,18 +260,22 @@ class VenueSettings(Section, frozen=True, kw_only=True):
 
 
 class Book(Section, frozen=True, kw_only=True):
-    """All settings of a book."""
+    """One account's instruments, strategy, voters and limits."""
 
     name: Annotated[str, Meta(pattern=f"^{BOOK_NAME.pattern}$")]
+    """Name of the book: lower-case letters, digits and hyphens."""
     instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=64)]
+    """The instruments to trade."""
     archive: str = ""
     """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
     currency: str = "USD"
+    """Currency of cash, fees and profit."""
     cash: Capital = Decimal(100000)
+    """Starting cash, in the book's currency."""
     periods_per_year: Literal[252, 365] = 365
     """Trading days per year, used to annualize metrics."""
     mark_every_min: MarkMinutes = 60
-    """Interval between samples of the book's equity."""
+    """Interval between samples of the book's equity, in minutes."""
     features: FeatureSettings = FeatureSettings()
     text: TextSettings = TextSettings()
     analysts: AnalystSettings = AnalystSettings()
@@ -254,17 +287,19 @@ class Book(Section, frozen=True, kw_only=True):
     risk: RiskSettings = RiskSettings()
     breakers: BreakerSettings = BreakerSettings()
     rag: RagSettings | None = None
-    """The memory of similar trades. `rag: {}` turns it on with its defaults."""
+    """The memory of similar trades; null turns it off, and `{}` turns it on with its defaults."""
     lessons: LessonSettings = LessonSettings()
     execution: ExecutionSettings = ExecutionSettings()
     venue: VenueSettings = VenueSettings()
     models: dict[str, ModelSettings] = {}
+    """The voters, each under a name of your choice. Only those in `analysts.models` vote."""
     budget: BudgetSettings = BudgetSettings()
     on_unrecorded: Literal["ask", "fallback", "hold", "fail"] = "ask"
     """What a replay does with a question that has no recorded verdict. `ask`: ask the model, within the budget.
     `fallback`: ask only offline voters. `hold`: treat it as unanswered. `fail`: stop."""
     operators: dict[Annotated[str, Meta(min_length=1, max_length=64)], str] = {}
-    """Public keys (`ssh-ed25519 ...`) of who may command the book, by name. If empty, any writer of `control` may."""
+    """Public keys (`ssh-ed25519 ...`) of the people who may command the book, by name. If empty, anyone who can write
+    to the topic `control` may."""
     accounts: dict[str, Account] = {}
     """Real accounts by venue, the part after `@` in an instrument's id. If empty, the book trades on paper."""
 

@@ -53,39 +53,49 @@ BREAKERS: dict[Breaker, Row] = {
 
 
 class BreakerSettings(Section, frozen=True, kw_only=True):
-    """Circuit breakers. A breaker without a limit is off."""
+    """Circuit breakers. A breaker whose limit is null is off. No breaker blocks an exit or a stop."""
 
     max_drawdown_pct: Percent | None = None
-    """Maximum loss from the highest equity."""
+    """Maximum loss from the highest equity, in percent."""
     max_daily_loss_pct: Percent | None = None
-    """Maximum loss since midnight UTC."""
+    """Maximum loss since midnight UTC, in percent of equity."""
     max_losing_streak: Count | None = None
+    """Maximum number of losing trades in a row."""
     flash_move_pct: Percent | None = None
-    """Maximum move from one bar's close to the next."""
+    """Maximum price move from one bar's close to the next, in percent."""
     max_failed_votes: Count | None = None
     """Maximum number of consecutive questions without a usable answer."""
     cooldown_min: Minutes = 60
-    """Time from the last breach until a breaker with the reset `cooldown` resets."""
+    """Time from the last breach until a breaker with the reset `cooldown` resets, in minutes."""
     max_rolling_loss_pct: Percent | None = None
-    """Maximum loss from the highest equity of the last 24 hours."""
+    """Maximum loss from the highest equity of the last 24 hours, in percent."""
     max_move_pct: Percent | None = None
-    """Maximum fall from the high, or rise from the low, of the last `move_window_min` minutes."""
+    """Maximum fall from the high, or rise from the low, within `move_window_min`, in percent."""
     move_window_min: Minutes = 5
+    """Window over which `max_move_pct` is measured, in minutes."""
     max_spread_bps: BasisPoints | None = None
+    """Maximum spread between bid and ask, in basis points. It needs quotes."""
     max_data_gap_s: Seconds | None = None
-    """Maximum time without market data while the market is open."""
+    """Maximum time without market data while the market is open, in seconds."""
     max_slippage_bps: BasisPoints | None = None
-    """Maximum by which a fill may be worse than its order's trigger, its limit, or the price when it was sent."""
+    """Maximum slippage of a fill, in basis points. It is measured from the order's trigger, its limit, or the price
+    when it was sent."""
     max_rejected_orders_pct: Rate | None = None
+    """Maximum share of rejected orders among the last `rate_window`, in percent."""
     max_failed_verdicts_pct: Rate | None = None
+    """Maximum share of failed verdicts among the last `rate_window`, in percent."""
     max_disagreement_pct: Rate | None = None
+    """Maximum share of votes with disagreement among the last `rate_window`, in percent."""
     rate_window: Window = 20
-    """Number of the latest orders, verdicts or votes that the three rates are taken over."""
+    """Number of latest orders, verdicts or votes over which rejections, failures and disagreement are measured."""
     actions: dict[str, BreakerAction] = {}
-    """Overrides of the table's actions, by breaker. `resets` works the same way."""
+    """What a breaker does instead of its default, by breaker, as in `{drawdown: close}`. `stop` blocks entries, `close`
+    also closes positions, `ask` holds entries for confirmation, and `alert` blocks nothing."""
     resets: dict[str, Reset] = {}
+    """How a breaker resets instead of its default, by breaker. `operator` waits for a person, `day_end` for midnight
+    UTC, and `cooldown` for `cooldown_min`."""
     check_fills: bool = False
-    """Whether losses are also checked after each fill and payment. A book's file has it on by default."""
+    """Check losses after each fill and payment, and not only at each price."""
 
     def limit(self, rule: Breaker) -> float | None:
         """Return a breaker's limit; None if it is off or has none."""

@@ -13,16 +13,19 @@ class ExecutionSettings(Section, frozen=True, kw_only=True):
     """How an approved entry is sent. Exits, stops and targets always trade at the market."""
 
     style: Style = "market"
+    """Kind of order that enters a position. `chase` is a limit that follows the market; `twap` splits the entry into
+    equal market orders."""
     steps: Annotated[int, within(1, 50, always=True)] = 5
     """Number of intervals that an entry may take. A TWAP sends one slice in each."""
     interval_s: Seconds | None = None
-    """Length of a step; null is one bar."""
+    """Length of each of the `steps`, in seconds; null is one bar."""
     offset_bps: Costs = 1.0
-    """Distance of a limit from the last price: below it to buy, above it to sell."""
+    """Distance of a limit from the last price, in basis points: below it to buy, above it to sell."""
     max_chase_bps: Costs = 20.0
-    """How far a limit may follow the market from the approved price."""
+    """How far a limit may follow the market from the approved price, in basis points."""
     then: Literal["give_up", "cross"] = "give_up"
-    """What happens to the rest once time or distance is used up. `cross` sends it as a market order."""
+    """What happens to the unfilled part of an entry once time or distance is used up. `cross` sends it as a market
+    order."""
     route: bool = False
     """Treat a symbol that is listed on several venues as one, and enter where it is cheapest after fees."""
 
@@ -36,4 +39,6 @@ class Fees(Section, frozen=True, kw_only=True):
     """The fees of one venue."""
 
     maker_bps: MakerFee
+    """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
     taker_bps: Fee
+    """Fee of an order that takes liquidity, in basis points."""

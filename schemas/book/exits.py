@@ -14,31 +14,38 @@ class TakeProfit(Section, frozen=True, kw_only=True):
     """A gain at which part of a position is closed."""
 
     at_atr: AverageRanges
+    """Gain at which the part is closed, in ATRs."""
     close_pct: Part
-    """Of the largest quantity that the position has had."""
+    """Part to close, in percent of the largest quantity that the position has had."""
 
 
 class ExitSettings(Section, frozen=True, kw_only=True):
-    """Gains count from a position's first fill, and the ATR is the one at that fill."""
+    """How open positions are managed. Null turns a setting off.
+
+    Gains count from a position's first fill, and the ATR is the one at that fill.
+    """
 
     trail_atr: AverageRanges | None = None
-    """Distance at which the stop follows the price."""
+    """Distance at which a trailing stop follows the price, in ATRs."""
     trail_pct: Part | None = None
-    """The same in percent of the price. If both are set, the nearer counts."""
+    """Distance at which a trailing stop follows the price, in percent of the price. If `trail_atr` is set too, the
+    nearer stop counts."""
     trail_after_atr: AverageRanges | None = None
-    """Gain from which the stop follows."""
+    """Gain from which the trailing stop follows the price, in ATRs; with null, it follows at once."""
     break_even_atr: AverageRanges | None = None
-    """Gain at which the stop moves to the average price plus fees."""
+    """Gain at which the stop moves to the average entry price plus fees, in ATRs."""
     min_step_atr: AverageRanges = 0.25
-    """Smallest move of a trailing stop or a rule's stop."""
+    """Smallest move of a trailing stop or a rule's stop, in ATRs."""
     max_hold_min: Minutes | None = None
+    """Time after which a position is closed, in minutes."""
     take_profits: tuple[TakeProfit, ...] = ()
+    """Gains at which parts of a position are closed, as in `[{at_atr: 2, close_pct: 50}]`."""
     add_every_atr: AverageRanges | None = None
-    """Gain between two adds."""
+    """Add to a position each time it has gained this much, in ATRs."""
     add_pct: Annotated[float, within(0.001, 100, always=True)] = 50.0
-    """Size of such an add, in percent of a full entry."""
+    """Size of each addition by `add_every_atr`, in percent of a full entry."""
     max_adds: Annotated[int, within(0, 50, always=True)] = 3
-    """Per position, the rule's included. Each add has its own stop order."""
+    """Maximum number of additions to a position, including those by the rule. Each has its own stop order."""
     follow_rule: bool = False
     """Apply the changes that the book's own rule makes to the stop and the size of an open position."""
     min_resize_pct: Part = 10.0

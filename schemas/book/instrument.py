@@ -17,31 +17,36 @@ class Instrument(Section, frozen=True, kw_only=True):
     """A traded instrument and its increments."""
 
     id: Annotated[str, Meta(min_length=1, max_length=100)]
-    """`SYMBOL@venue`, the key of its market events."""
+    """`SYMBOL@venue`, as in the archive or the feed."""
     lot_size: Step = Decimal("0.0001")
-    """Quantity increment."""
+    """Quantity step, in units of the instrument."""
     tick_size: Step = Decimal("0.01")
-    """Price increment."""
+    """Price step, in the quote currency."""
     min_notional: Amount = Decimal(10)
+    """Smallest order, in the book's currency."""
     multiplier: Multiplier = Decimal(1)
     """Value of one unit of quantity per unit of price: 1 for spot, 50 for an ES future."""
     shortable: bool = True
+    """Allow short positions. With false, the book is long or flat."""
     closing: bool = False
     """Close the position and open nothing new, so that the instrument can be removed from the book."""
     kind: Literal["spot", "perpetual", "future"] = "spot"
-    """The settings below apply only to perpetuals and futures. Both are linear: they settle in the book's currency."""
+    """Kind of instrument. A ccxt symbol such as `BTC/USDT:USDT` implies it. Perpetuals and futures are linear: they
+    settle in the book's currency."""
     leverage: Annotated[int, within(1, 200, always=True)] = 1
-    """Notional per unit of initial margin. It does not size a trade; `risk` does."""
+    """Notional per unit of initial margin of a perpetual or future. It does not size a trade; `risk` does."""
     margin_mode: Literal["cross", "isolated"] = "cross"
-    """What a position can lose before it is liquidated: the account, or its own initial margin."""
+    """What a perpetual or future can lose before it is liquidated. `cross` is the whole account, `isolated` its own
+    initial margin."""
     maintenance_margin_pct: Annotated[float, within(0.01, 50, always=True)] = 0.5
-    """Share of a position's notional below which its margin must not fall."""
+    """Margin below which a perpetual or future is liquidated, in percent of its notional."""
     expiry: Annotated[str, Meta(pattern=r"^(20\d\d-\d\d-\d\dT([01]\d|2[0-3])(:[0-5]\d){2}Z)?$")] = ""
     """When a future stops trading, in UTC: `2024-03-15T13:30:00Z`."""
     close_before_expiry_min: Minutes = 1440
-    """From this long before its expiry, a future is closed and not entered again."""
+    """How long before its expiry a future is closed and no longer entered, in minutes."""
     roll_to: Annotated[str, Meta(max_length=100)] = ""
-    """Id of the book's future that takes over the position then, and that is not traded before."""
+    """Id of the book's future that takes over the position when this one is closed for expiry. That future is not
+    traded before."""
 
     @property
     def expires_at(self) -> int:

@@ -22,15 +22,19 @@ class RagSettings(Section, frozen=True, kw_only=True):
     """Holds an entry back if the most similar closed trades have lost too often."""
 
     min_similar_trades: Neighbours = 3
-    """With fewer similar trades, the memory has no opinion and the entry passes."""
+    """Number of similar trades that are needed to hold an entry back."""
     min_weighted_win_rate: Share = 0.5
-    """An entry is rejected below this. 0 only records what the memory finds."""
+    """Weighted win rate of the similar trades below which an entry is rejected. 0 only records what the memory
+    finds."""
     max_similar_trades: Neighbours = 10
+    """Maximum number of similar trades that count; the most similar are used."""
     min_similarity: Annotated[float, within(0.01, 1, always=True)] = 0.5
+    """Similarity from which a closed trade counts; 1 is the same market situation."""
     half_life_days: Days = 30.0
-    """Age at which a trade has half the weight of a new one."""
+    """Age at which a trade has half the weight of a new one, in days."""
     max_age_days: Days = 120.0
-    """Older trades do not count. A rejected entry adds no evidence, so this is what ends a refusal."""
+    """Age from which a trade no longer counts, in days. Rejected entries add no new trades, so only this ends a series
+    of rejections."""
     max_trades: Annotated[int, within(1, 150_000, always=True)] = 100_000
     """Number of closed trades that the book keeps. The oldest go first. A snapshot must fit into one Kafka record."""
     show_to_models: bool = False
@@ -38,21 +42,24 @@ class RagSettings(Section, frozen=True, kw_only=True):
 
 
 class LessonSettings(Section, frozen=True, kw_only=True):
-    """Rules that refuse entries under conditions in which the book has lost."""
+    """Lessons, which refuse entries under conditions in which the book has lost."""
 
     learn: bool = False
+    """Review closed trades and propose lessons."""
     every_hours: Hours | None = 24
-    """Interval between reviews; 24 is at midnight UTC. None: only when `quorum nightly` asks."""
+    """Interval between reviews, in hours; 24 is at midnight UTC. With null, only `quorum control learn` starts one."""
     trust: bool = False
     """Put lessons in force without an operator's approval."""
     min_trades: Annotated[int, within(5, 1_000, always=True)] = 20
-    """Trades that a lesson needs among the earlier trades, and again among the later ones."""
+    """Number of matching trades that are needed to find a lesson, and again to test it on later trades."""
     window_trades: Annotated[int, within(30, 10_000, always=True)] = 2_000
     """Number of latest trades to learn from. The book decides nothing else during a search, hence the bound."""
     max_p_value: Share = 0.01
+    """Highest p-value at which a lesson passes the test on later trades."""
     ttl_days: Annotated[int, within(1, 3_660, always=True)] = 90
+    """Time from the proposal of a lesson to its expiry, in days."""
     avoid: tuple[Conditions, ...] = ()
-    """Lessons that are written into the book. They do not expire."""
+    """Your own lessons, each a list of conditions, as in `[[weekday=sun, side=short]]`. They do not expire."""
 
     @property
     def is_on(self) -> bool:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
+
 import msgspec
 
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.voters import HOSTED
@@ -25,6 +27,14 @@ A log holds every setting that existed when it was written. The default in a set
 logs are audited with, and must mean "as before this setting existed". A better default for new books goes here.
 """
 
+DEFAULTS = ("plain", "recommended")
+"""Values of `defaults`, the one setting that exists only in a book's file: a book contains the resulting values."""
+HOUR_MIN, DAY_MIN = 60, 1440
+LONG_BAR_MIN = 15
+"""Bars at least this long, in minutes, get no questions between them and no latency."""
+_LONGEST_BAR_S = 366 * 86_400
+"""Longer bars get the time limits of this length, which are still within their bounds."""
+
 _fault_of = record_test(Book)
 
 
@@ -33,10 +43,8 @@ def parse_book(data: object, *, is_stored: bool = False) -> Book:
 
     A book that a run has stored gets no `FILE_DEFAULTS`.
     """
-    for path, value in () if is_stored else FILE_DEFAULTS.items():
-        data = _with_default(data, path, value)
     try:
-        book = msgspec.convert(_completed(data if is_stored else _with_reply_limits(data)), Book)
+        book = msgspec.convert(_completed(data if is_stored else _with_reply_limits(_with_defaults(data))), Book)
     except msgspec.ValidationError as error:
         message = str(error).replace(" - at `key` in `", ", at a name in `").replace(" - at `", ", at `")
         raise BookError(message.replace("`$.", "`")) from None
@@ -44,11 +52,72 @@ def parse_book(data: object, *, is_stored: bool = False) -> Book:
     return book
 
 
+def recommended(bar_s: int) -> dict[str, object]:
+    """Return the defaults of a book with `defaults: recommended`, by the setting's dotted path; `*` is any name.
+
+    They turn the breakers on and scale time limits to the bar length. Long bars get no latency, so that a decision at
+    the close fills at the next open.
+    """
+    bar_min = math.ceil(bar_s / 60)
+    every_min, window_min, is_long = max(15, bar_min), max(HOUR_MIN, bar_min), bar_min >= LONG_BAR_MIN
+    return {
+        "mark_every_min": min(window_min, DAY_MIN),
+        "text.max_age_s": 60 * window_min,
+        "text.window_min": window_min,
+        "text.crash_move_pct": float(f"{0.5 * math.sqrt(window_min / HOUR_MIN):.2g}"),
+        "models.*.latency_ms": 0 if is_long else 200,
+        "analysts.every_min": every_min,
+        "analysts.on_news": not is_long,
+        "analysts.prompt_version": "v2",
+        "consensus.min_confidence": 0.2,
+        "consensus.disagreement_alert_min": 60,
+        "strategy.bias_ttl_min": 4 * every_min,
+        "strategy.limit_expiry_s": max(3600, 5 * bar_s),  # on daily bars, longer than a long weekend
+        "risk.max_exposure_pct": 50.0,
+        "risk.max_orders_per_day": 100,
+        "risk.max_price_age_s": max(300, 120 * bar_min),
+        "breakers.max_drawdown_pct": 20.0,
+        "breakers.max_daily_loss_pct": 2.0,
+        "breakers.max_losing_streak": 8,
+        "breakers.max_failed_votes": 20,
+        "breakers.cooldown_min": window_min,
+        "breakers.max_rolling_loss_pct": 5.0,
+        "breakers.max_move_pct": None if is_long else 10.0,  # a long bar does not show a move of five minutes
+        "breakers.max_rejected_orders_pct": 25.0,
+        "venue.latency_ms": 0 if is_long else 100,
+    }
+
+
+class _Bars(msgspec.Struct):
+    """The part of a book's file that the recommended defaults depend on."""
+
+    features: FeatureSettings = FeatureSettings()
+
+
+def _with_defaults(data: object) -> object:
+    """Return a book's file with the defaults that it chooses, and without that choice."""
+    if not isinstance(data, dict):
+        return data
+    settings = dict(data)
+    choice, defaults = settings.pop("defaults", "plain"), FILE_DEFAULTS
+    if choice not in DEFAULTS:
+        raise BookError(f"defaults must be {' or '.join(DEFAULTS)}")
+    if choice == "recommended":
+        bar_s = msgspec.convert(settings, _Bars).features.bar_s
+        defaults = defaults | recommended(min(bar_s, _LONGEST_BAR_S))
+    data = settings
+    for path, value in defaults.items():
+        data = _with_default(data, path, value)
+    return data
+
+
 def _with_default(data: object, path: str, value: object) -> object:
     """Return the settings with `value` at a dotted path, unless they set it. A section that is null stays null."""
     if not isinstance(data, dict):
         return data
     name, _, rest = path.partition(".")
+    if name == "*":
+        return {each: _with_default(section, rest, value) for each, section in data.items()}
     return data | {name: _with_default(data.get(name, {}), rest, value) if rest else data.get(name, value)}
 
 

@@ -45,13 +45,18 @@ class TradingHours(Section, frozen=True, kw_only=True):
     """When a venue takes entries, in its local time. A session belongs to the day on which it ends."""
 
     zone: str = "UTC"
+    """Time zone of the sessions."""
     sessions: Annotated[tuple[str, ...], Meta(min_length=1)]
-    """Such as `09:30-16:00`. `17:00-16:00` begins on the evening before."""
+    """Opening hours, such as `09:30-16:00`. `17:00-16:00` begins on the evening before."""
     days: Annotated[tuple[Weekday, ...], Meta(min_length=1)] = WEEKDAYS[:5]
+    """Weekdays on which a session ends."""
     holidays: Names = ()
+    """Dates without a session, such as `2024-12-25`. None are built in."""
     early_closes: Annotated[dict[str, str], MANY] = {}
+    """Closing time by date, as in `{2024-12-24: "13:00"}`."""
     utc_offsets: Annotated[dict[str, Annotated[float, within(-12, 14, always=True)]], MANY] = {}
-    """Hours ahead of UTC from each date on, instead of the zone's: for other zones, or after a change in the law."""
+    """Hours ahead of UTC from each date on. They replace the offsets of `zone`: for other zones, or after a change in
+    the law."""
 
     def __post_init__(self) -> None:
         """Refuse a zone, a date or a time that the calendar could not read."""
@@ -72,74 +77,92 @@ class Group(Section, frozen=True, kw_only=True):
     """Instruments that move together."""
 
     instruments: Names
+    """Ids of the group's instruments. A symbol without `@venue` covers every venue."""
     max_exposure_pct: Percent
-    """Maximum gross notional of their positions."""
+    """Maximum gross notional of the group's positions, in percent of equity."""
 
 
 class RiskSettings(Section, frozen=True, kw_only=True):
-    """Position sizes and limits. Percentages are of equity. `RulesChanged` can tighten any of the numbers."""
+    """Position sizes and limits. Null turns a limit off. `quorum control limits` can tighten any number."""
 
     order_pct: Percent = 10.0
-    """Notional of a trade with full conviction. Methods other than `fixed_fraction` ask for this much at most."""
+    """Notional of a trade with full conviction, in percent of equity. It is also the most that any `sizing` asks
+    for."""
     sizing: Literal["fixed_fraction", "volatility", "risk_per_trade", "kelly"] = "fixed_fraction"
+    """How the size of an entry is computed. `fixed_fraction` uses `order_pct`."""
     target_volatility_pct: Percent = 5.0
-    """For `volatility`: the annualized standard deviation of one entry's value."""
+    """For sizing `volatility`: annualized standard deviation of one entry's value, in percent of equity."""
     risk_per_trade_pct: Percent = 0.5
-    """For `risk_per_trade`: what one entry loses at its stop."""
+    """For sizing `risk_per_trade`: loss of one entry at its stop, in percent of equity."""
     kelly_fraction: Share = 0.25
+    """For sizing `kelly`: share of the size that maximizes growth."""
     min_kelly_trades: Count = 30
-    """Number of closed trades from which `kelly` trusts the win rate."""
+    """For sizing `kelly`: number of closed trades from which the win rate is trusted. Trades are small until then."""
     confidence_threshold: Share | None = None
-    """Below this confidence, the size is halved. 0.7 in a book's file. Null also omits clamps for conviction."""
+    """Confidence below which the size of an entry is halved; 0 never halves it. Null also keeps reductions for low
+    conviction out of the log."""
     order_quantity: Quantity | None = None
-    """Fixed quantity of every entry. Replaces the share of equity."""
+    """Fixed quantity of every entry, instead of a share of equity."""
     scale_by_conviction: bool = True
+    """Trade smaller at lower confidence."""
     max_position_pct: Percent = 25.0
+    """Maximum notional of the position in one instrument, in percent of equity."""
     max_exposure_pct: Percent = 100.0
-    """Maximum gross notional of all positions."""
+    """Maximum gross notional of all positions, in percent of equity."""
     max_net_exposure_pct: Percent | None = None
-    """Maximum difference between the notional of long and of short positions."""
+    """Maximum difference between the notional of long and of short positions, in percent of equity."""
     groups: Annotated[dict[Annotated[str, Meta(pattern=r"^[\w-]{1,40}$(?!\n)")], Group], Meta(max_length=50)] = {}
+    """Limits on instruments that move together, each group under a name of your choice."""
     max_quantity: Annotated[dict[str, Quantity], MANY] = {}
-    """Largest position by instrument. Here, in `groups` and in `restricted`, a symbol stands for all its listings."""
+    """Largest quantity of a position, by instrument. A symbol without `@venue` covers every venue."""
     min_cash_pct: PercentOfAll | None = None
-    """Cash that must stay free after an entry and its fee. With 0, the book borrows nothing."""
+    """Cash that must stay free after an entry and its fee, in percent of equity. With 0, the book borrows nothing."""
     max_initial_margin_pct: Percent | None = None
+    """Maximum initial margin of all perpetuals and futures, in percent of equity."""
     max_maintenance_margin_pct: Percent | None = None
+    """Maximum maintenance margin of all perpetuals and futures, in percent of equity."""
     min_liquidation_distance_pct: PercentOfAll | None = None
     """Move against all perpetuals and futures at once that the account must survive, in percent of their prices."""
     min_reward_to_risk: Weight | None = None
-    """Distance to the target over distance to the stop. An entry that lacks either fails."""
+    """Minimum ratio of the distance to the target to the distance to the stop. An entry that lacks either is
+    rejected."""
     collar_last_bps: Collar | None = None
-    """Maximum distance of an entry's price from the last price. It also bounds the price of each fill."""
+    """Maximum distance of an entry's price from the last price, in basis points. It also bounds the price of each
+    fill."""
     collar_mid_bps: Collar | None = None
-    """The same from the middle of bid and ask. An entry without a fresh quote fails."""
+    """Maximum distance of an entry's price from the middle of bid and ask, in basis points. An entry without a fresh
+    quote is rejected."""
     hours: dict[str, TradingHours] = {}
-    """By venue. Other venues never close."""
+    """Trading hours, by venue. Venues that are not listed never close."""
     restricted: Names = ()
-    """Instruments in which nothing may be opened. Open positions keep their stops and exits."""
+    """Instruments in which nothing may be opened. Open positions keep their stops and exits. A symbol without `@venue`
+    covers every venue."""
     max_open_orders: Count | None = None
     """Maximum number of entries that are working at once. Exits, stops and targets do not count."""
     max_order_notional: Money | None = None
+    """Maximum notional of an entry, in the book's currency."""
     max_orders_per_day: Count | None = None
+    """Maximum number of entries per UTC day."""
     max_price_age_s: Seconds = 300
-    """Maximum age of the last price, by its time at the source, to open a position. An unfilled entry expires at
-    that age, but not before two bars."""
+    """Maximum age of the last price at which a position may be opened, in seconds. The age counts from the price's time
+    at the source. An unfilled entry expires at that age, but not before two bars."""
     max_order_delay_s: Seconds = 10
-    """Maximum time from the decision to sending the entry to the venue. A later entry expires unsent."""
+    """Maximum time from the decision to sending the entry to the venue, in seconds. A later entry expires unsent."""
     confirm_above_notional: Money | None = None
-    """Larger trades need confirmation by a person."""
+    """Notional above which a person must confirm a trade, in the book's currency."""
     confirm_within_s: Seconds = 300
+    """Time that a person has to confirm a trade, in seconds."""
     manual_trades: bool = False
     """Accept trades that an operator or an MCP client requests with `TradeRequested`."""
     log_checks: bool = False
-    """List the checks that passed in each approval, and all that failed in each rejection. On in a book's file."""
+    """List the checks that passed in each approval, and all that failed in each rejection."""
     may_rise_to: Annotated[dict[str, Money], MANY] = {}
-    """Highest value that `RulesChanged` may set, by limit. Limits that are not listed cannot be raised."""
+    """Highest value that an operator's command may set, by limit. Limits that are not listed cannot be raised."""
     may_fall_to: Annotated[dict[str, Weight], MANY] = {}
-    """The same for lower bounds, such as `min_cash_pct`: the lowest value that `RulesChanged` may set."""
+    """Lowest value that an operator's command may set, by lower bound such as `min_cash_pct`. Bounds that are not
+    listed cannot be lowered."""
     code: Code | None = None
-    """File with the book's own risk rules and breakers."""
+    """Python file with your own risk checks and breakers, relative to the book."""
 
 
 NUMERIC_LIMITS = tuple(

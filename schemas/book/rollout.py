@@ -13,26 +13,26 @@ class Candidate(Section, frozen=True, kw_only=True):
     """A model on trial for the seat of a voter."""
 
     model: str
-    """Name from `models`."""
+    """Name of the candidate, from `models`."""
     replaces: str
-    """Name from `analysts.models`."""
+    """Name of the voter that it may replace, from `analysts.models`."""
 
 
 class RolloutSettings(Section, frozen=True, kw_only=True):
     """Models that start in shadow mode, and what they must show to vote."""
 
     candidates: Annotated[tuple[Candidate, ...], Meta(max_length=16)] = ()
-    """Oldest first. If several may vote in one seat, the last one does."""
+    """Models on trial, oldest first. If several may replace the same voter, the last one votes."""
     horizon_min: Annotated[int, within(1, 10_080, always=True)] = 60
-    """Time after which a BUY or SELL is measured, whatever horizon the model names."""
+    """Time after which a BUY or SELL is measured, in minutes, whatever horizon the model names."""
     min_accuracy: Annotated[float, within(0.5, 0.99, always=True)] = 0.5
-    """A promotion needs the whole interval of the candidate's accuracy above this."""
+    """Accuracy that a candidate's whole confidence interval must exceed for a promotion."""
     min_outcomes: Count = 50
-    """Outcomes that a candidate needs in each stage."""
+    """Number of outcomes that a candidate needs in each stage."""
     share_pct: Annotated[int, within(1, 99, always=True)] = 20
-    """Share of the questions on which a candidate votes after its first promotion."""
+    """Share of the questions on which a candidate votes after its first promotion, in percent."""
     max_drawdown: Annotated[int, within(2, 10_000, always=True)] = 30
-    """A candidate loses its vote once it is this many outcomes below its best: wrong more often than right, or
-    behind the incumbent."""
+    """Number of outcomes by which a candidate may fall below its best score before it loses its vote. The scores are
+    right minus wrong answers, and its lead over the voter that it replaces."""
     auto_promote: bool = False
     """Promote without an operator, as a backtest must."""

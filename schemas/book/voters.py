@@ -34,34 +34,43 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     """
 
     kind: Literal["vader", "textblob", "trend", "finance", "letters", "python", "local", Provider]
+    """Kind of voter. `vader`, `textblob`, `trend`, `finance` and `letters` are built in and work offline. `openai` is
+    any compatible server."""
     latency_ms: Delay = 200
-    """Simulated latency of an offline voter in a replay. Recorded answers keep their own latency."""
+    """Simulated latency of an offline voter in a replay, in milliseconds. Recorded answers keep their own latency."""
     model_id: str = ""
     """The provider's name for the model."""
     temperature: Temperature | None = None
-    """Sent only if set, because many models do not accept it. 0 gives the most repeatable answers."""
+    """Sampling temperature; 0 gives the most repeatable answers. Null sends none, because many models do not accept
+    it."""
     max_reply_tokens: Tokens | None = FIRST_REPLY_TOKENS
-    """Maximum length of a reply, thinking included. Null, the default of a hosted model in a book's file, allows 1,024
+    """Maximum length of a reply, in tokens, thinking included. Null, the default of a hosted model, allows 1,024
     tokens, and 16,384 once the model has used those up by thinking."""
     reasoning_effort: Literal["none", "minimal", "low", "medium", "high", "xhigh", "max"] | None = None
     """For kind `openai`: how long a reasoning model thinks."""
     seed: Annotated[int, within(0, 2**31 - 1)] | None = None
-    """For kind `openai`: asks the server for repeatable sampling."""
+    """For kind `openai`: seed that asks the server for repeatable sampling."""
     extra_body: dict[str, Any] = {}
     """More fields for every request to a hosted model. They cannot change the model, the messages or token limits."""
     guardrail: str = ""
     """Id of the Bedrock guardrail for every call. Needs `guardrail_version`."""
     guardrail_version: str = ""
+    """Version of the Bedrock guardrail."""
     region: str = ""
+    """For kind `bedrock`: the AWS region."""
     endpoint: str = ""
-    """Address to use instead of the provider's own endpoint."""
+    """URL to use instead of the provider's own, such as `http://localhost:8000/v1`."""
     api_key_env: str = ""
-    """Environment variable that contains the API key. It must be bound to the host; empty uses the first that is."""
+    """Environment variable that contains the API key. `QUORUM_KEYS` must bind it to the endpoint's host; empty uses the
+    first variable that is bound to it."""
     usd_per_million_prompt_tokens: Amount | None = None
-    """Replaces the price in the built-in table, as does the next setting."""
+    """Price of a million prompt tokens, in USD; null uses the built-in price table."""
     usd_per_million_reply_tokens: Amount | None = None
+    """Price of a million reply tokens, in USD; null uses the built-in price table."""
     max_concurrent: Calls = 16
+    """Maximum number of calls to a hosted model that are in flight at once."""
     max_calls_per_min: Count | None = None
+    """Maximum number of calls per minute; null is no limit."""
     code: Code | None = None
     """For kind `python`: the file that defines `vote(question)`."""
     weights: Weights | None = None
@@ -102,19 +111,23 @@ class Caps(Section, frozen=True, kw_only=True):
     """Spending limits in USD. Each call is checked at its worst-case cost before it is made. A missing limit is off."""
 
     per_call_usd: Amount | None = None
+    """Maximum worst-case cost of one call, in USD."""
     per_hour_usd: Amount | None = None
+    """Maximum spending per clock hour, in USD."""
     per_day_usd: Amount | None = None
-    """Limit per UTC day. Hours are clock hours, too."""
+    """Maximum spending per UTC day, in USD."""
     per_run_usd: Amount | None = None
-    """Limit since the start of the replay or of the gateway process."""
+    """Maximum spending since the start of the replay or of the gateway process, in USD."""
 
 
 class BudgetSettings(Caps, frozen=True, kw_only=True):
-    """Spending limits for all models together, and per model. An alert is raised at 80 % of a limit."""
+    """Spending limits for all models together, and per model. Null turns a limit off; at 80 % it raises an alert."""
 
     per_day_usd: Amount | None = Decimal(10)
-    """Limited by default, so that a forgotten setting cannot cause unlimited costs."""
+    """Maximum spending per UTC day, in USD. It has a default, so that a forgotten setting cannot cause unlimited
+    costs."""
     models: dict[str, Caps] = {}
+    """Spending limits of single models, by name."""
 
 
 def reserved_fields(body: object) -> Iterator[str]:

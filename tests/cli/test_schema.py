@@ -50,18 +50,16 @@ def test_published_schemas_are_current() -> None:
 
 def test_export_is_complete_and_rewrites_only_changed_files(tmp_path: Path) -> None:
     first = run("export", "--out", tmp_path / "a")
-    assert (
-        first.stdout == f"{tmp_path / 'a'}: {len(EVENT_TYPES) + 1} of {len(EVENT_TYPES) + 1} files written, 0 removed\n"
-    )
+    assert first.stdout == f"{tmp_path / 'a'}: {len(EVENT_TYPES)} of {len(EVENT_TYPES)} files written, 0 removed\n"
     names = {path.relative_to(tmp_path / "a").as_posix() for path in (tmp_path / "a").rglob("*.*")}
-    assert names == {"events.md", *(f"schemas/{kind.__name__}.json" for kind in EVENT_TYPES)}
+    assert names == {f"schemas/{kind.__name__}.json" for kind in EVENT_TYPES}
     exported(tmp_path / "b")
     for name in names:
         assert (tmp_path / "a" / name).read_bytes() == (tmp_path / "b" / name).read_bytes()
     assert ": 0 of " in run("export", "--out", tmp_path / "a").stdout
 
 
-@pytest.mark.parametrize("name", ["schemas/BarClosed.json", "events.md"])
+@pytest.mark.parametrize("name", ["schemas/BarClosed.json"])
 @pytest.mark.parametrize("change", ["altered", "missing"])
 def test_export_check_names_an_outdated_file_without_changing_it(tmp_path: Path, name: str, change: str) -> None:
     path = exported(tmp_path) / name

@@ -16,7 +16,7 @@ from jsonschema import Draft202012Validator
 
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
-from quorum.schemas.topics import EVENT_TYPES, TOPICS
+from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.bounds import BAD_NUMBERS, CASES, GOOD_NUMBERS, as_type_of, changed, fields_of
 from tests.schemas.samples import GOLDEN, full, golden_lines
 from tests.schemas.strategies import events
@@ -137,19 +137,3 @@ def test_schemas_state_time_units_defaults_and_required_fields(kind: type[Event]
             assert stated["default"] == json.loads(msgspec.json.encode(field.default))
     assert set(schema["required"]) == required
     assert set(schema["properties"]) == {"type", *(field.name for field in msgspec.structs.fields(kind))}
-
-
-def test_the_reference_page_lists_every_topic_event_and_field() -> None:
-    page = (DOCS / "events.md").read_text()
-    rows = [line for line in page.splitlines() if line.startswith("| `")]
-    for topic in TOPICS:
-        row = next(row for row in rows if row.startswith(f"| `{topic.name}` |"))
-        links = [f"[{kind.__name__}](#{kind.__name__.lower()})" for kind in topic.events]
-        assert row.split(" | ")[1] == ", ".join(links)
-        for kind in topic.events:
-            section = page.partition(f"\n### {kind.__name__}\n")[2].partition("\n### ")[0]
-            fields = [field for field in kind.__struct_fields__ if field not in Event.__struct_fields__]
-            assert [line.split("`")[1] for line in section.splitlines() if line.startswith("| `")][
-                : len(fields)
-            ] == fields
-            assert page.count(f"\n### {kind.__name__}\n") == 1

@@ -1,4 +1,4 @@
-"""Ten common queries by name: `quorum sql --query NAME`. They are shown in docs/sql.md."""
+"""Ten common queries by name: `quorum sql --query NAME`."""
 
 from __future__ import annotations
 

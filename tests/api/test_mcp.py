@@ -38,7 +38,7 @@ DOCS = (ROOT / "docs" / "api.md").read_text()
 
 
 def test_the_documented_analyst_explains_and_replays_over_stdio(server: Server, book: str, run: Path) -> None:
-    text = DOCS.split("```")[1].removeprefix("json").replace("http://127.0.0.1:8600", server.url)
+    text = DOCS.partition("```json")[2].partition("```")[0].replace("http://127.0.0.1:8600", server.url)
     (config,) = json.loads(text.replace('"TOKEN"', f'"{server.token("replay")}"'))["mcpServers"].values()
     args = ["-m", "quorum.cli", *config["args"]]
     program = StdioServerParameters(command=sys.executable, args=args, env=config["env"], cwd=ROOT)

@@ -152,7 +152,6 @@ def test_the_example_server_answers() -> None:
             server.kill()
 
 
-@pytest.mark.parametrize("name", ["voter.py", "voter_server.py"])
-def test_the_docs_show_the_examples_as_they_are(name: str) -> None:
-    code = (EXAMPLES / name).read_text().partition("\n")[2].strip()
+def test_the_docs_show_the_example_as_it_is() -> None:
+    code = (EXAMPLES / "voter.py").read_text().partition("\n")[2].strip()
     assert code in (ROOT / "docs" / "voters.md").read_text()

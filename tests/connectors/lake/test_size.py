@@ -56,7 +56,7 @@ def test_recorded_ticks_take_less_than_a_tenth_of_their_json_size(
     lake = sum(file.bytes for file in manifest.files)
     plain = sum(as_pyarrow_would(tmp_path / file.name) for file in manifest.files)
     shown = f"{len(events):,} ticks: JSON lines {lines:,} bytes, lake {lake:,} ({lines / lake:.1f} times smaller), "
-    print(f"{shown}plain pyarrow {plain:,} ({lines / plain:.1f})")  # noqa: T201 - docs/lake.md quotes it
+    print(f"{shown}plain pyarrow {plain:,} ({lines / plain:.1f})")  # noqa: T201 - shown with `pytest -s`
     assert lines > 10 * lake
     assert plain > lake
     assert list(records_of(store, manifest)) == records

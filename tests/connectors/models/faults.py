@@ -1,4 +1,4 @@
-"""Faults of model providers and their outcomes: the table in docs/models.md."""
+"""Faults of model providers and their outcomes. docs/models.md summarizes them."""
 
 from __future__ import annotations
 
@@ -132,19 +132,3 @@ FAULTS: tuple[Fault, ...] = (
         "does not fit, then does", _then_good(lambda w: w.votes(vote(confidence=1.7))), "VerdictGiven", 2, "reported"
     ),
 )
-
-
-def charged_words(fault: Fault) -> str:
-    """Return the charge for a fault as the table words it."""
-    if fault.event == "VerdictGiven" and fault.calls > 1:
-        return "what the service tells" if "fit" in fault.what else "what the service tells of the second"
-    return {"reported": "what the service tells", "worst": "the worst", "nothing": "nothing"}[fault.charged]
-
-
-def fault_table() -> str:
-    """Build the table for docs/models.md."""
-    lines = ["| the service | the event | calls | charged |", "|---|---|---|---|"]
-    for fault in FAULTS:
-        event = "`VerdictGiven`" if fault.event == "VerdictGiven" else f"`VerdictFailed`, `{fault.event}`"
-        lines.append(f"| {fault.what} | {event} | {fault.calls} | {charged_words(fault)} |")
-    return "\n".join(lines)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from decimal import Decimal
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -16,12 +15,11 @@ from quorum.replay.cassette.gateway import answered
 from quorum.schemas.checks import check
 from quorum.schemas.codec import encode
 from tests.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
-from tests.connectors.models.faults import FAULTS, GOOD, Fault, fault_table
+from tests.connectors.models.faults import FAULTS, GOOD, Fault
 from tests.connectors.models.servers import VOTE, WIRES, Server, Wire, serving
 from tests.patience import wait_for
 
 __all__ = ["keys"]
-PAGE = Path(__file__).parents[3] / "docs" / "models.md"
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +90,3 @@ def test_a_prose_answer_is_recorded_but_is_not_a_vote(wire: Wire, server: Server
     desk = Desk(settings_of(wire, server))
     assert isinstance(desk.ask().said, Failure)
     assert desk.ends[0].reply == "I'd say BUY [31m!"
-
-
-def test_the_docs_contain_the_current_fault_table() -> None:
-    assert fault_table() in PAGE.read_text("utf-8"), f"docs/models.md lacks this table:\n{fault_table()}"

@@ -179,9 +179,3 @@ def test_worked_queries_run_on_a_lake_and_on_a_run(lake: FolderStore, name: str)
     assert rows or name in ("volume", "rejects"), "a run's log has no market data, and this one no refused trade"
     rows = asked(lake, WORKED[name].sql)
     assert bool(rows) == (name in ("volume", "texts")), "this lake holds ticks and texts alone"
-
-
-def test_the_docs_quote_the_worked_queries_exactly() -> None:
-    page = (ROOT / "docs" / "sql.md").read_text()
-    for name, worked in WORKED.items():
-        assert f"### {name}\n\n{worked.about}\n\n```sql\n{worked.sql}\n```\n" in page

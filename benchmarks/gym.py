@@ -1,5 +1,8 @@
 """Time the Gymnasium environment beside three others, and check that its rewards add up to the change in equity.
 
+python3 -m venv VENV
+VENV/bin/pip install gym-anytrading==2.0.0 gym-trading-env==0.3.5
+VENV/bin/pip install --no-deps finrl==0.3.7
 python -m benchmarks.gym --peers VENV
 """
 
@@ -53,7 +56,7 @@ def main() -> None:
     """Print one line per environment."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--steps", type=int, default=10_000)
-    parser.add_argument("--peers", type=Path, metavar="VENV", help="has the peers; see benchmarks/README.md")
+    parser.add_argument("--peers", type=Path, metavar="VENV", help="has the peers; see the docstring of gym.py")
     options = parser.parse_args()
     drawn = np.random.default_rng(1).integers(-1, 2, options.steps)
     policies = [drawn.repeat(hold)[: options.steps].tolist() for hold in HOLDS]

@@ -1,7 +1,7 @@
 """Measure how the cost of a replay scales with its events, and with the size of an archive of which it reads a month.
 
 Every row is a full replay with its log in a fresh process. Prints both tables, and with `--plot` draws them as SVG. Run
-it from the repository's root: `python -m benchmarks.linear --plot docs/img/linear.svg`.
+it from the repository's root: `python -m benchmarks.linear --full --plot linear.svg`.
 """
 
 from __future__ import annotations

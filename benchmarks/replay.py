@@ -54,7 +54,7 @@ SETTINGS = (Setting("usual", 400, 1000), Setting("loud", 20, 50))
 
 
 class Engine(NamedTuple):
-    """A program that takes a workload's arguments and writes a report, as described in benchmarks/README.md."""
+    """A program that takes a workload's arguments and writes a report, as defined in `peers/peer.py`."""
 
     name: str
     command: tuple[str, ...]

@@ -1,6 +1,6 @@
 """Replay Bitcoin's worst days of 2017, 2018 and January 2022 with and without circuit breakers.
 
-`python -m benchmarks.crashes` prints the tables of docs/risk.md, and writes a report for each crash and book. Those
+`python -m benchmarks.crashes` prints returns and drawdowns, and writes a report for each crash and book. Those
 days are chosen with hindsight, which flatters any breaker, so the whole periods are replayed too.
 """
 

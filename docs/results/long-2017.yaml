@@ -1,4 +1,4 @@
-# A crossover that is long or flat, in a year in which BTC rose fourteenfold. Results: ../luck.md
+# A crossover that is long or flat, in a year in which BTC rose fourteenfold.
 
 name: long-2017
 archive: ../../runs/archives/btc2017

@@ -15,7 +15,7 @@ from quorum.connectors.files.trust import is_trusted
 from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
 
 PAGE = (ROOT / "docs" / "strategies.md").read_text()
-RULES = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+RULES = [code for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if "@rule" in code]
 BOOK = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[0].replace("examples/archive", str(EXAMPLES / "archive"))
 SPAN = "--to", "2024-01-03"
 

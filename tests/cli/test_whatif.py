@@ -12,7 +12,7 @@ import pytest
 from quorum.replay.report.compare import Finished
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
-from tests.cli.commands import EXAMPLES, ROOT, refusal
+from tests.cli.commands import EXAMPLES, refusal
 from tests.cli.test_own_voters import REPLAY, succeeds, write_book
 from tests.replay.cassettes import bars
 
@@ -126,11 +126,11 @@ def test_mistakes_get_one_sentence() -> None:
     assert "live session" in refusal("whatif", "run")
 
 
-def test_the_documented_example_prints_what_the_page_shows() -> None:
-    page = (ROOT / "docs" / "comparing.md").read_text("utf-8").partition("\n## ")[0]
-    _, command, *shown = (line[4:] for line in page.splitlines() if line.startswith("    "))
-    succeeds("replay", str(EXAMPLES / "btc.yaml"), "--no-report")
-    assert "\n".join(shown) in succeeds(*command.split()[1:])
+def test_a_smaller_size_shows_the_first_difference_and_what_it_led_to() -> None:
+    succeeds("replay", str(EXAMPLES / "btc.yaml"), "--to", "2024-01-03", "--out", "btc", "--no-report")
+    printed = succeeds("whatif", "btc", "--set", "risk.order_pct=5")
+    assert "First difference: TradeApproved" in printed
+    assert "led to: OrderRequested" in printed
 
 
 def test_exits_memory_lessons_sizing_and_actions_can_be_turned_on_and_off() -> None:

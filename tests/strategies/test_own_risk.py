@@ -32,7 +32,7 @@ from tests.replay.market import Market, book_of, engine_of
 
 RUNTIME = Runtime(load)
 PAGE = (Path(__file__).parents[2] / "docs" / "strategies.md").read_text(encoding="utf-8")
-EXAMPLES = Code.of("limits.py", "\n".join(re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)))
+EXAMPLES = Code.of("limits.py", re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)[-1])
 FILE = """
 from math import nan
 from quorum import Cap, Halt, breaker, risk_rule

@@ -235,11 +235,14 @@ def test_losses_are_measured_against_their_breakers(limit: str, price: float, va
 
 def test_the_docs_have_the_table() -> None:
     text = (Path(__file__).parents[3] / "docs" / "risk.md").read_text(encoding="utf-8")
-    documented = re.findall(r"^\| (.+?) \| `?([\w.]*)`? ?\| .+ \| (rejects|reduces) \| (.+) \|$", text, re.MULTILINE)
+    rejecting, reducing = re.findall(r"-\|\n(.+?)\n\n", text.partition("## Pre-trade checks")[2], re.DOTALL)[:2]
+    documented = re.findall(r"^\| (.+?) \| `?([\w.]*)`? ?\| (.+) \|$", rejecting, re.MULTILINE)
+    documented += re.findall(r"^\| `(\w+)` \|", reducing, re.MULTILINE)
     assert documented == [
-        (row.name, row.setting, type(row).__name__.lower(), when.name.lower().replace("_", " "))
+        (row.name, row.setting, proposed_again(row.name).name.lower().replace("_", " "))
+        if isinstance(row, Rejects)
+        else row.setting
         for row in CHECKS
-        for when in [proposed_again(row.name if isinstance(row, Rejects) else "too small")]
     ]
 
 

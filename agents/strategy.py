@@ -349,7 +349,7 @@ class Strategy(Agent[StrategyState]):
 
     def proposal(self, cause: Event, k: int, side: int, reason: str) -> TradeProposed:
         """Propose a side for the `k`-th instrument, with the stop and target that rule, vote and settings give it."""
-        self.state.proposed[k] = int(side)  # uncompiled kernels return a numpy scalar
+        self.state.proposed[k] = side
         settings, instrument = self.book.strategy, self.book.instruments[k]
         vote, row = self.state.votes[k], self._features.state.rows[k]
         backing = vote if vote is not None and bias_of(vote, self.book)[0] == side else None

@@ -13,6 +13,7 @@ from heapq import heapify, heappop, heappush
 import msgspec
 from msgspec.structs import replace
 
+from quorum import jit
 from quorum.agents.agent import NEVER
 from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.bulk.scan import MAX_NOTES
@@ -120,6 +121,7 @@ class Engine:
         if not self.inputs_pulled:
             self._next_input()
         for frame in frames:
+            jit.expect(len(frame))
             self._start(int(frame.observed_at[0]))
             if self._predictor is not None and self._predicted < self.rows + len(frame):
                 self._push_all(self._predictor.answers(frame.cut(self._predicted - self.rows, len(frame))))

@@ -10,12 +10,14 @@ import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import Protocol, TypeVar
 
 from loky import BrokenProcessPool, ProcessPoolExecutor
 from loky.backend.context import LokyContext
 from loky.backend.process import LokyProcess
 
+from quorum import jit
 from quorum.importpath import make_safe, safe_variables
 
 Task = TypeVar("Task")
@@ -50,7 +52,7 @@ class LocalPool:
 
         def feed(worker: int) -> None:
             if (index := next(waiting, None)) is not None:
-                running[self._submit(worker, work, tasks[index])] = worker, index
+                running[self._submit(worker, partial(_one_of, len(tasks), worker, work), tasks[index])] = worker, index
 
         self._is_busy = True
         for worker in range(len(self._executors)):
@@ -121,6 +123,13 @@ def _executor() -> ProcessPoolExecutor:
     # Unlike multiprocessing, loky does not run the caller's script again in each worker.
     with safe_imports():  # the executor's locks start a resource tracker
         return ProcessPoolExecutor(1, context=_Context(), initializer=_follow, initargs=(os.getpid(),))
+
+
+def _one_of(count: int, worker: int, work: Callable[[Task], Result], task: Task) -> Result:
+    """Run one of `count` similar tasks. All of them count towards compiling, which the first worker announces."""
+    jit.process.announces &= worker == 0
+    with jit.repeated(count):
+        return work(task)
 
 
 def _follow(parent: int) -> None:

@@ -18,8 +18,8 @@ from shutil import rmtree
 
 import msgspec
 import numpy as np
-from numba.core.event import TimingListener, install_listener
 
+from quorum import jit
 from quorum.agents.frame import BAR, TRADE, Frame
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
@@ -71,7 +71,7 @@ class Run:
         self.unanswered: tuple[str, ...] = ()
         """Sentences about the questions that models were not asked or did not answer."""
         self._stopped = threading.Event()
-        self._compiling = TimingListener()  # type: ignore[no-untyped-call]
+        self._compiled_before_s = jit.process.compiled_s
 
     def _opened(self) -> Archive:
         return open_archive(self.settings.archive, self.book, self.settings.start_ns, self.settings.end_ns)
@@ -102,8 +102,7 @@ class Run:
         StoppedError if an agent fails. The log up to that point is kept, with the alert about a failed agent. See
         `replay.rundir.new_run` for its place.
         """
-        compiling = install_listener("numba:compile", self._compiling)
-        with gc_paused(), new_run(self.settings.out) as out, compiling:
+        with gc_paused(), new_run(self.settings.out) as out:
             if self.settings.speed is not None and self.settings.cassette is not None:
                 self._ask(on_progress, on_asked)  # a paced replay cannot wait for answers
             try:
@@ -171,15 +170,15 @@ class Run:
         return finish(out, facts, report=settings.report)
 
     def _timing(self, engine: Engine, began: float) -> dict[str, object]:
-        """Return how long the replay took since `began`, apart from compiling rules."""
+        """Return how long the replay took since `began`, apart from compiling."""
         return timing(engine.seq, self._clock_s() - began, self._compiled_s())
 
     def _clock_s(self) -> float:
-        """Return the time on a clock that stands still while rules compile."""
+        """Return the time on a clock that stands still while kernels compile."""
         return time.perf_counter() - self._compiled_s()
 
     def _compiled_s(self) -> float:
-        return float(self._compiling.duration) if self._compiling.done else 0.0
+        return jit.process.compiled_s - self._compiled_before_s
 
     def _frames(self) -> Iterator[Frame]:
         """Yield the archive's frames. Raises ArchiveError if it has only bars, and none that add up to the book's."""
@@ -263,7 +262,7 @@ def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[s
 
 
 def timing(entries: int, replayed_s: float, compiled_s: float = 0.0) -> dict[str, object]:
-    """Return the figures that depend on the machine. `compiled_s` is the time spent compiling rules before that."""
+    """Return the figures that depend on the machine. `compiled_s` is the time spent compiling before that."""
     return {
         **({"compiled_s": round(compiled_s, 3)} if compiled_s else {}),
         "replayed_s": round(replayed_s, 3),

@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 import numpy as np
 
+from quorum import jit
 from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Frame
 from quorum.agents.memory.trip import OpenTrade
@@ -181,7 +182,8 @@ def sweep(
     if any(archive_settings(book) != archive_settings(books[0]) for book in books):
         raise BookError("a sweep cannot vary instrument ids or text keys, because all runs share the same market data")
     if workers == 1:
-        shared_data = SharedData(sources, books[0])
+        with jit.repeated(len(books)):
+            shared_data = SharedData(sources, books[0])
         for book, setting in zip(books, settings, strict=True):
             yield shared_data.outcome(book, setting)
         return

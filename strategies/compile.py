@@ -9,21 +9,21 @@ from __future__ import annotations
 import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator
-from functools import cache
+from functools import cache, cached_property
 from hashlib import blake2b
 from math import isnan
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numba.core.errors import NumbaError
 
-from quorum import agents
+from quorum import agents, jit
 from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar
 from quorum.agents.series.evaluate import (
     BAR,
+    NO_TERMS,
     REASON,
     SHOWN,
     WANTED,
@@ -37,11 +37,11 @@ from quorum.agents.series.evaluate import (
 )
 from quorum.agents.series.graph import ALL, OWN, Graph, Input, Node, Wanted
 from quorum.connectors.files.cachefolder import cache_folder
-from quorum.jit import numba
-from quorum.strategies.translate import INNER, NO_TERMS, NotCompiledError, Translator, checked
 
-WORTH_COMPILING = 100_000
-"""Number of bars that a process interprets before it compiles their graph, unless that is cached."""
+BAR_S = 20e-6
+"""Time to interpret a typical graph for one bar."""
+COMPILE_S = 3.0
+"""Time to compile it."""
 SIGNATURE = "int64(float64[:, ::1], float64[:, ::1], float64[::1], int64[:, ::1], float64[:, ::1])"
 LOOP = """\
 def loop(bars, state, numbers, plan, table):
@@ -66,7 +66,8 @@ STEP = "def step{0}(bars, state, numbers, plan, table, p, i, k, n):\n    {1}\n"
 UNCOUNTED: dict[str, Any] = {"_nrt": False}
 """The loop and its steps allocate nothing, so they need not count references to arrays."""
 
-_interpreted = Counter[str]()
+_bars = Counter[str]()
+"""Number of bars that this process has evaluated, by digest."""
 _loops: dict[str, tuple[Callable[..., int], list[str]] | str] = {}
 """Each compiled loop with its reasons, or why there is none, by digest."""
 
@@ -86,7 +87,8 @@ class Compiled:
 
     def __call__(self, bars: Floats, state: Floats) -> Results:
         """Evaluate the bars."""
-        if self._digest not in _loops and (_interpreted[self._digest] >= WORTH_COMPILING or self._is_cached()):
+        _bars[self._digest] += len(bars)
+        if self._digest not in _loops and jit.pays(_bars[self._digest] * BAR_S, COMPILE_S, lambda: self._is_cached):
             self.compile()
         found = _loops.get(self._digest, "")
         if not isinstance(found, str):
@@ -99,28 +101,32 @@ class Compiled:
             if rows >= 0:
                 state[:] = after
                 return Results(table[:rows], reasons)
-        _interpreted[self._digest] += len(bars)
         return self._interpreter(bars, state)
 
     def compile(self) -> str:
         """Compile now, and return why that is not possible, or an empty string."""
+        if jit.mode() == "interpreted":
+            return "compiling is switched off"
         if self._digest not in _loops:
+            from quorum.strategies.translate import NotCompiledError, numba  # noqa: PLC0415 - imports numba
+
             try:
                 with warnings.catch_warnings(action="ignore"):
                     _loops[self._digest] = self._loop()
             except NotCompiledError as error:
                 _loops[self._digest] = str(error)
-            except (NumbaError, TypeError, ValueError, NotImplementedError, OverflowError, RecursionError):
+            except (numba.NumbaError, TypeError, ValueError, NotImplementedError, OverflowError, RecursionError):
                 _loops[self._digest] = "numba cannot give each variable one numeric type, or lacks an operation"
         found = _loops[self._digest]
         return found if isinstance(found, str) else ""
 
+    @cached_property
     def _is_cached(self) -> bool:
-        return not _interpreted[self._digest] and any(self._path.parent.glob(f"*/{self._path.stem}.*.nbi"))
+        return any(self._path.parent.glob(f"*/{self._path.stem}.*.nbi"))
 
     def _loop(self) -> tuple[Callable[..., int], list[str]]:
-        if numba.config.DISABLE_JIT:  # type: ignore[attr-defined]
-            raise NotCompiledError("compiling is switched off")
+        from quorum.strategies.translate import INNER, Translator, checked, numba  # noqa: PLC0415 - imports numba
+
         translator = Translator(self._digest)
         scope: dict[str, Any] = {"__name__": __name__, "isnan": isnan, "Bar": Bar, "checked": checked}
         helpers = _bar_at, invalid_term, may_follow, next_wanted

@@ -3,6 +3,8 @@
 A twin is built from the syntax tree that `strategies.purity` has seen, never from text.
 """
 
+# ruff: noqa: E402
+
 from __future__ import annotations
 
 import ast
@@ -12,6 +14,10 @@ from collections.abc import Mapping
 from types import FunctionType, ModuleType
 from typing import Any
 
+from quorum.jit import load_numba
+
+numba = load_numba()  # before anything else imports it
+
 from numba.core import compiler, compiler_machinery, ir, types
 from numba.core.analysis import compute_use_defs
 from numba.core.typed_passes import NopythonTypeInference
@@ -19,9 +25,8 @@ from numba.core.untyped_passes import IRProcessing
 from numba.extending import overload
 
 from quorum.agents.series.define import Want
-from quorum.agents.series.evaluate import USER_FILE, term
+from quorum.agents.series.evaluate import NO_TERMS, USER_FILE, term
 from quorum.agents.series.graph import Wanted, is_record
-from quorum.jit import numba
 from quorum.strategies.guards import assignment, call_of, guarded, name_of
 from quorum.strategies.load import BUILTINS, MODULES, definition_of
 from quorum.strategies.ordering import highest, lowest
@@ -32,8 +37,6 @@ OPTIONS: dict[str, Any] = {"error_model": "python", "boundscheck": True, "_nrt":
 """Compiled code raises wherever Python would."""
 MAX_FACTOR = 1_000
 """Largest constant by which compiled code may multiply an integer parameter, which has only 64 bits there."""
-NO_TERMS = -1.0
-"""Stands for the reason of an answer that is a bare number."""
 _SAME_BUILTINS = frozenset("abs bool enumerate float int len max min pow range sum zip ValueError".split())
 _PYTHON_ONLY: dict[tuple[type[ast.AST], ...], str] = {
     (ast.JoinedStr,): "an f-string",

@@ -19,6 +19,7 @@ from typing import Literal
 import faust
 from faust.exceptions import ConsumerNotStarted
 
+from quorum import jit
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import KafkaError
@@ -54,6 +55,7 @@ log = getLogger("quorum.worker")
 def tune_interpreter() -> None:
     """Set up this process for short pauses. The command line calls this once."""
     gc.set_threshold(COLLECT_AFTER)
+    jit.compile_in_background()
 
 
 class Worker:

@@ -15,6 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from quorum import jit
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
 
 SLOW = {
@@ -46,6 +47,10 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 if settings().derandomize:
     # Hypothesis also draws the literals of our imported modules. Examples would depend on which tests ran before.
     pytest.MonkeyPatch().setattr(providers, "is_local_module_file", lambda _: False)
+
+# Tests run machine code, and the commands that they start decide for themselves. QUORUM_KERNELS sets the mode of both.
+if "QUORUM_KERNELS" not in os.environ:
+    jit.process.forced = "compiled"
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make test &`; some tests send SIGINT
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from numba.core.event import install_recorder
+from quorum import jit
 
 PATIENCE_S = 300.0
 """Longest wait, in seconds. Healthy tests need a fraction of it, even on a busy machine."""
@@ -48,7 +48,7 @@ def cpu_limit(seconds: float, what: str = "it") -> Iterator[CpuLimit]:
     limit, modules, began = CpuLimit(seconds), len(sys.modules), time.process_time()
     gc.disable()
     try:
-        with install_recorder("numba:compiler_lock") as compiling:
+        with jit.load_numba().core.event.install_recorder("numba:compiler_lock") as compiling:
             yield limit
         used_s = time.process_time() - began
     finally:

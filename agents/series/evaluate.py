@@ -25,6 +25,8 @@ from quorum.schemas.fields import MAX_PRICE, MIN_PRICE
 BAR, REASON, WANTED = range(3)
 SHOWN = WANTED + len(Wanted._fields)
 """Columns of `Results.table`: the bar's index, the reason's index, the fields of Wanted, then `Graph.shown`."""
+NO_TERMS = -1.0
+"""In compiled code, the reason of an answer that is a bare number."""
 USER_FILE = "<strategy>/"
 """How the file name of a user's function begins."""
 MAX_MINUTES = 10_000_000

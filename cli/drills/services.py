@@ -36,8 +36,8 @@ def isolate(folder: Path, variables: Mapping[str, str]) -> None:
     """Drop every key from this process's environment, set `variables`, and write the script that a shell enters by."""
     kept = {name: value for name, value in os.environ.items() if name.startswith(_INHERITED)}
     os.environ.clear()
-    # Compiling the rules would take longer than all that a drill computes.
-    os.environ.update(kept, HOME=str(folder), NUMBA_DISABLE_JIT="1", **variables)
+    # Compiling would take longer than all that a drill computes.
+    os.environ.update(kept, HOME=str(folder), QUORUM_KERNELS="interpreted", **variables)
     script = _ENTER.format(
         settings=SETTINGS,
         folder=shlex.quote(str(folder)),

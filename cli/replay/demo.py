@@ -14,8 +14,6 @@ from quorum.schemas.errors import QuorumError
 
 OUT = Path("out") / "demo"
 INSTRUMENT = "BTC/USD@synthetic"
-INTERPRETED_DAYS = 92
-"""Longest demo that is over sooner if its rules are not compiled first."""
 
 
 def demo(
@@ -35,10 +33,6 @@ def demo(
 
     Example: quorum demo --days 7 --fake-news
     """
-    if days <= INTERPRETED_DAYS:
-        from quorum.agents.rules.kernels import interpret
-
-        interpret()  # before anything imports a rule
     from quorum.cli.book.files import load_book
     from quorum.cli.book.fitting import Fitted, Traded
     from quorum.cli.book.new import book_yaml, write_book

@@ -94,7 +94,7 @@ def print_summary(summary: Summary | Unlogged) -> None:
     )
     if "compiled_s" in timing:
         console.print(
-            f"Compiling the rules took another {timing['compiled_s']} s; later replays reuse the result.",
+            f"Compiling took another {timing['compiled_s']} s; later replays reuse the result.",
             highlight=False,
             soft_wrap=True,
         )

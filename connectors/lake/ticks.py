@@ -7,7 +7,8 @@ it breaks no rule. Such a record gives the same row as decoding it would. All ot
 from __future__ import annotations
 
 import re
-from functools import cache
+from collections.abc import Callable
+from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar, cast
 
 import numpy as np
@@ -19,13 +20,13 @@ from quorum.connectors.archive.columns import Mask, faults
 from quorum.connectors.archive.folders import SCHEMAS
 from quorum.connectors.lake.kept import packed
 from quorum.connectors.lake.layout import RECORD_COLUMNS
-from quorum.jit import numba
+from quorum.jit import Kernel
 from quorum.schemas.base import Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.wire import headers_of
 
-Function = TypeVar("Function")
+Function = TypeVar("Function", bound=Callable[..., object])
 Bytes = npt.NDArray[np.uint8]
 Ints = npt.NDArray[np.int64]
 Floats = npt.NDArray[np.float64]
@@ -47,12 +48,11 @@ _INTEGERS = ("number", "occurred_at", "observed_at")
 _DECIMALS = {"trades": ("price", "size"), "quotes": ("bid", "ask", "bid_size", "ask_size")}
 _SHAPES = (("quotes", "", 0), ("trades", "buy", 1), ("trades", "sell", -1), ("trades", "unknown", 0))
 """Kind, side and the side's code. Each has its own template."""
-_OPTIONS: dict[str, Any] = {"cache": True, "nogil": True, "_nrt": False}
 
 
 def _kernel(function: Function) -> Function:
     """Compile a function without counting references to arrays, which would take as long as the parsing."""
-    return cast("Function", numba.njit(**_OPTIONS)(function))
+    return cast("Function", Kernel(function, is_eager=True, nogil=True, _nrt=False))
 
 
 class Parsed(NamedTuple):
@@ -148,7 +148,7 @@ def _parse(keys: Binary, headers: Binary, values: Binary, of_values: Ints, of_he
                 break
 
 
-@numba.njit(inline="always")
+@partial(Kernel, inline="always")
 def _item(array: Binary, i: int) -> Bytes:
     data, starts = array
     return data[starts[i] : starts[i + 1]]

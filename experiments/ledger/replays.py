@@ -9,6 +9,7 @@ from itertools import zip_longest
 
 import msgspec
 
+from quorum import jit
 from quorum.agents.rules.money import CENT, exact, quantize, subtract
 from quorum.experiments.ledger.coalitions import Coalitions, Played
 from quorum.replay.archive.files import Place
@@ -100,7 +101,8 @@ def _difference(run: Finished, played: Played) -> str:
 
 def _play_all(book: Book, sources: Sources, order: Sequence[Silent], workers: int) -> Generator[Played, None, None]:
     if workers == 1:
-        coalitions = Coalitions(book, sources)
+        with jit.repeated(len(order)):
+            coalitions = Coalitions(book, sources)
         yield from (_play(coalitions, silent) for silent in order)
         return
     with closing(run_in_order(partial(_play_in_worker, encode(book), sources), order, workers)) as plays:

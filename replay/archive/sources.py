@@ -17,6 +17,7 @@ from itertools import product
 import msgspec
 import pyarrow as pa
 
+from quorum import jit
 from quorum.agents.frame import Frame
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
@@ -40,6 +41,8 @@ GROUP_BYTES = 1 << 20
 """Approximate size of a group of small files that are read together, which saves the cost per call."""
 AHEAD = 2
 """Number of groups per sequence to read ahead: one for each thread. A third would push them out of the CPU cache."""
+SAMPLE_ROWS = 1_000
+"""Number of rows from which the size of the whole time span is estimated."""
 BUFFERED_ROWS = 2 * READ_ROWS
 """Rows to read at a time, divided among all file sequences."""
 
@@ -107,14 +110,23 @@ class Archive:
         The sequence of rows does not depend on `batch_rows`. Raises ArchiveError at an invalid row.
         """
         dedup = Deduplicator(self.instruments, of_lake=any(file.of_lake for file in self.files))
+        read = 0
         with ThreadPoolExecutor(2, "archive") as pool:
             for merged in merge(self._streams(pool)):
+                read += len(merged)
+                if read >= SAMPLE_ROWS and len(merged):
+                    jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))
                 rows = dedup.distinct(merged)
                 self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
                 passed = min(skip_rows, len(rows))
                 skip_rows -= passed
                 for lo in range(passed, len(rows), batch_rows):
                     yield rows.at(slice(lo, lo + batch_rows)).frame(self.instruments)
+
+    def _ahead_of(self, now: int) -> float:
+        """Return the time after `now`, as a multiple of the time before it."""
+        first, last = self.span
+        return (last - now) / (now - first) if now > first else 0.0
 
     def texts(self) -> Iterator[Event]:
         """Return tweets and news in the total order, limited to the book's text keys if it names any."""

@@ -353,9 +353,9 @@ def test_uncompiled_kernels_give_the_same_bytes() -> None:
             capture_output=True,
         ).stdout
 
-    compiled = run()
+    compiled = run(QUORUM_KERNELS="compiled")
     assert len(compiled) > 600 * 3 * f.COLUMNS * 8
-    assert run(NUMBA_DISABLE_JIT="1", PYTHONHASHSEED="1") == compiled
+    assert run(QUORUM_KERNELS="interpreted", PYTHONHASHSEED="1") == compiled
 
 
 TEXTS = ((1.0, "Wire", 1.0), (5.0, "ann", -1.0), (9.0, "bob", 0.5))

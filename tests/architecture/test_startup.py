@@ -14,7 +14,7 @@ from tests.architecture.tree import ROOT
 SLOW = frozenset("jinja2 msgspec nltk numba numpy pandas plotly pyarrow rich textblob yaml".split())
 """Packages that are slow to import."""
 NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "streams"}
-UNUSED = frozenset("aiohttp boto3 confluent_kafka faust nltk pandas prometheus_client unittest".split())
+UNUSED = frozenset("aiohttp boto3 confluent_kafka faust nltk numba pandas prometheus_client unittest".split())
 """Packages that a local replay never needs, even with lexicons and a report."""
 
 PROBE = """
@@ -44,14 +44,14 @@ def test_help_loads_no_slow_packages(args: str) -> None:
 
 def test_a_replay_with_a_report_loads_no_unused_packages(tmp_path: Path) -> None:
     used = loaded("replay", "examples/btc.yaml", "--to", "2024-01-02", "--out", str(tmp_path), prints="report.html")
-    assert used >= {"jinja2", "numba", "vaderSentiment"}
+    assert used >= {"jinja2", "vaderSentiment"}
     assert used & UNUSED == frozenset()
 
 
 def test_detects_slow_packages_that_are_loaded() -> None:
     probe = f"import sys; from quorum.replay import run; print(*({SLOW!r} & sys.modules.keys()))"
     ended = subprocess.run([sys.executable, "-c", probe], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert {"numba", "numpy", "pyarrow"} <= set(ended.stdout.split())
+    assert {"numpy", "pyarrow"} <= set(ended.stdout.split())
 
 
 def test_the_version_is_the_one_that_audits_name_and_needs_no_numba() -> None:

@@ -40,7 +40,7 @@ class Operator:
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         command = ["bash", "-ec", f". {self.enter}\n{script}"]
-        environment = self._environment | {"BRIEFING": str(self.output), "NUMBA_DISABLE_JIT": "1"}
+        environment = self._environment | {"BRIEFING": str(self.output), "QUORUM_KERNELS": "interpreted"}
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
     def finish(self) -> str:

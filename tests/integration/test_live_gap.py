@@ -36,8 +36,8 @@ risk: {{max_order_delay_s: 600}}
 venue: {{latency_ms: 5, taker_bps: 2, slippage_bps: 1}}
 """
 WORSE_VENUE = f"""
-from quorum.agents.rules.kernels import interpret
-interpret()  # compiling would stall the executor, an effect that was not planted
+from quorum import jit
+jit.process.forced = "interpreted"  # compiling would slow the executor, an effect that was not planted
 {NO_BACKLOG}
 from msgspec.structs import replace
 from quorum.replay.exchange.simulated import SimulatedExchange

@@ -65,7 +65,7 @@ class VenueSession(Session):
         return response
 
     def environment(self, *arguments: str) -> dict[str, str]:
-        return super().environment() | KEYS | {"NUMBA_DISABLE_JIT": "1"}
+        return super().environment() | KEYS | {"QUORUM_KERNELS": "interpreted"}
 
     def executor(self, prelude: str = "") -> subprocess.Popen[bytes]:
         self._prelude = prelude

@@ -109,10 +109,10 @@ def _before(log: MemoryLog, moment: int) -> dict[str, list[bytes]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "jit"), [("0", "0"), ("4711", "0"), ("1", "1")])
-def test_hash_seed_and_jit_do_not_change_the_log(seed: str, jit: str) -> None:
+@pytest.mark.parametrize(("seed", "kernels"), [("0", "compiled"), ("4711", "interpreted")])
+def test_hash_seed_and_jit_do_not_change_the_log(seed: str, kernels: str) -> None:
     program = "from tests.replay.market import *\nprint(replayed(book_of(), Market(5, minutes=400)).sha256())"
-    env = {**os.environ, "PYTHONHASHSEED": seed, "NUMBA_DISABLE_JIT": jit}
+    env = {**os.environ, "PYTHONHASHSEED": seed, "QUORUM_KERNELS": kernels}
     result = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, env=env, capture_output=True, check=True, text=True
     )

@@ -502,8 +502,8 @@ def test_jit_compilation_does_not_change_the_result(run: Path) -> None:
         "print(result.applied, sha256(b''.join([*result.lines, *result.saved])).hexdigest())"
     )
     outputs = []
-    for off in ("0", "1"):
-        env = {**os.environ, "NUMBA_DISABLE_JIT": off}
+    for kernels in ("compiled", "interpreted"):
+        env = {**os.environ, "QUORUM_KERNELS": kernels}
         command = [sys.executable, "-c", program, str(run)]
         outputs.append(subprocess.run(command, cwd=ROOT, env=env, capture_output=True, check=True, text=True).stdout)
     assert outputs[0] == outputs[1]

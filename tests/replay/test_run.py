@@ -298,8 +298,7 @@ def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> No
 def test_compiling_in_an_earlier_pass_is_not_deducted_from_the_last(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorum.replay.run.TimingListener.done", True)
-    monkeypatch.setattr("quorum.replay.run.TimingListener.duration", 3600.0)
+    monkeypatch.setattr(Run, "_compiled_s", lambda _: 3600.0)
     timing = msgspec.to_builtins(_run(tmp_path, "none"))["timing"]
     assert timing["compiled_s"] == 3600
     assert min(value for value in timing.values() if isinstance(value, float)) >= 0

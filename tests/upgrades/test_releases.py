@@ -74,7 +74,7 @@ def test_a_planted_incompatibility_is_caught(name: str, tmp_path: Path) -> None:
     source = path.read_text("utf-8")
     assert old in source
     path.write_text(source.replace(old, new), "utf-8")
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "NUMBA_DISABLE_JIT": "1"}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), "QUORUM_KERNELS": "interpreted"}
     done = subprocess.run(
         [sys.executable, "-c", CHECK], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
     )

@@ -1,0 +1,8 @@
+"""Benchmarks measure compiled kernels, however short their runs are, unless QUORUM_KERNELS says otherwise."""
+
+import os
+
+from quorum import jit
+
+if "QUORUM_KERNELS" not in os.environ:
+    jit.process.forced = "compiled"

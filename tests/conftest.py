@@ -17,30 +17,15 @@ from hypothesis.internal.conjecture import providers
 
 from quorum import jit
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
+from tests.tiers import sized
 
-SLOW = {
-    *("benchmarks", "browser", "deploy", "fuzz", "integration", "simulation", "system"),
-    *("api/test_mcp.py", "api/test_openapi.py", "api/test_whatif.py"),
-    *("connectors/venues", "executor/test_faults.py", "executor/test_simulation.py"),
-    *(
-        "cli/test_bucket.py",
-        "cli/test_nightly.py",
-        "cli/test_record.py",
-        "cli/test_failing_models.py",
-        "cli/test_sql.py",
-    ),
-    *("connectors/backfill", "connectors/lake", "connectors/query", "connectors/feeds/test_contract.py"),
-    *("replay/test_bucket.py", "replay/test_recording.py", "replay/test_tampering.py"),
-    "experiments/recall/test_skill_or_memory.py",
-}
-"""Folders and files that `make test` skips."""
 SHARED_DATA = Path(__file__).parents[2] / "shared" / "data"
 MISSING_DATA = "missing data: "
 
 # No deadlines, so that a slow machine fails no test. `ci` draws the same examples on every run, so a failure can be
 # reproduced; HYPOTHESIS_PROFILE=deep draws new ones each time and saves failures in .hypothesis.
 UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.register_profile("ci", UNTIMED, derandomize=True, database=None)
+settings.register_profile("ci", UNTIMED, derandomize=True, database=None, max_examples=sized(40, nightly=100))
 settings.register_profile("deep", UNTIMED, max_examples=5_000)
 pytest.register_assert_rewrite("tests.replay.timeline.truth")
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
@@ -54,15 +39,6 @@ if "QUORUM_KERNELS" not in os.environ:
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make test &`; some tests send SIGINT
     signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests in `SLOW` as `slow`, and start with the longest: those on Kafka."""
-    items.sort(key=lambda item: item.path.parent.name != "integration")
-    slow = tuple(f"{Path(__file__).parent / name}/" for name in SLOW)
-    for item in items:
-        if f"{item.path}/".startswith(slow):
-            item.add_marker("slow")
 
 
 @pytest.fixture(scope="module", autouse=True)

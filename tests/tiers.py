@@ -1,0 +1,56 @@
+"""The three tiers of tests, as a pytest plugin. QUORUM_TIER selects one; without it, every test that is named runs.
+
+- `quick` is `make test`: every test without a mark.
+- `slow` is what `.ci/run` adds: tests marked `slow`, because they need a server, another process or many seconds.
+- `nightly` is `make nightly`: all of these at full size, and the tests marked `nightly`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import pytest
+
+T = TypeVar("T")
+
+TIER = os.environ.get("QUORUM_TIER", "")
+TESTS = Path(__file__).parent
+SLOW_FOLDERS = {TESTS / name for name in ("benchmarks", "browser", "fuzz", "integration")}
+"""All their tests are slow, so the quick tier does not even import them."""
+
+
+def sized(usual: T, *, nightly: T) -> T:
+    """Return how many seeds, examples or rows a test uses in this tier."""
+    return nightly if TIER == "nightly" else usual
+
+
+def sampled(cases: Iterable[Any], every: int) -> list[Any]:
+    """Return one-value parameters of which only the first and each `every`-th run outside the nightly tier."""
+    return [pytest.param(case, marks=pytest.mark.nightly if n % every else ()) for n, case in enumerate(cases)]
+
+
+def tier_of(item: pytest.Item) -> str:
+    if item.get_closest_marker("nightly"):
+        return "nightly"
+    return "slow" if item.get_closest_marker("slow") or SLOW_FOLDERS.intersection(item.path.parents) else "quick"
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if TIER not in ("", "quick", "slow", "nightly"):
+        raise pytest.UsageError(f"QUORUM_TIER={TIER}: choose quick, slow or nightly")
+    config.addinivalue_line("markers", "slow: runs in .ci/run, but not in `make test`")
+    config.addinivalue_line("markers", "nightly: runs only in `make nightly`")
+
+
+def pytest_ignore_collect(collection_path: Path) -> bool | None:
+    return True if TIER == "quick" and collection_path in SLOW_FOLDERS else None
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Keep the tier's tests, and start with the longest: those on Kafka."""
+    if TIER in ("quick", "slow"):
+        items[:] = [item for item in items if tier_of(item) == TIER]
+    items.sort(key=lambda item: item.path.parent.name != "integration")

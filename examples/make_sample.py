@@ -10,26 +10,29 @@ import sys
 from pathlib import Path
 
 from quorum.cli.book.fitting import Fitted, Traded
-from quorum.cli.book.new import book_yaml, write_book
+from quorum.cli.book.starter import book_yaml
 from quorum.replay.synthetic import Scenario, write_archive
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 SAMPLE = Scenario(instruments=(BTC, ETH), days=6, seed=14, fake_news=True)
+SCHEMA = "../docs/book.schema.json"
 BOOKS = {
     "btc.yaml": book_yaml(
         "btc",
-        Fitted((Traded(BTC),)),
+        Fitted((Traded(BTC, shortable=True),)),
         "consensus",
         "archive",
         file="examples/btc.yaml",
+        schema=SCHEMA,
         title="One instrument. Two of three voters must agree, and the rule times the entry.",
     ),
     "pair.yaml": book_yaml(
         "pair",
-        Fitted((Traded(BTC), Traded(ETH))),
+        Fitted((Traded(BTC, shortable=True), Traded(ETH, shortable=True))),
         "advisory",
         "archive",
         file="examples/pair.yaml",
+        schema=SCHEMA,
         title="Two instruments. The rule trades, and the vote may veto an entry.",
     ),
 }
@@ -39,7 +42,7 @@ def main(folder: Path) -> None:
     """Write the archive and the books into a folder."""
     rows = write_archive(folder / "archive", SAMPLE)
     for name, text in BOOKS.items():
-        write_book(folder / name, text, force=True)
+        (folder / name).write_text(text, encoding="utf-8")
     print(f"{folder}: {rows:,} synthetic bars and texts, {len(BOOKS)} books")
 
 

@@ -1,8 +1,4 @@
-"""Derives a new book's settings from its archive: bar length, time limits, price and quantity steps, voters.
-
-Time limits scale with the bar length. Long bars get zero latency, so that a decision at the close fills at the next
-open.
-"""
+"""Derives a new book's settings from its archive: bar length, price and quantity steps, currency, voters."""
 
 from __future__ import annotations
 
@@ -11,7 +7,7 @@ import re
 from collections.abc import Sequence
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from quorum.connectors.inspection.inventory import Inventory, Market, take_inventory
 from quorum.connectors.store.opening import open_store
@@ -23,9 +19,7 @@ from quorum.schemas.errors import ArchiveError, BookError
 MAX_INSTRUMENTS = 64
 MAX_NAMED = 8
 """Maximum number of instruments listed in an error message."""
-HOUR_MIN, DAY_MIN = 60, 1440
-LONG_BAR_MIN = 15
-"""Bars at least this long, in minutes, get no questions between them and no latency."""
+HOUR_S, DAY_S = 3_600, 86_400
 FLASH_SIGMAS = 25
 """Flash-move limit in standard deviations of a bar: 25 % for daily bars of a large stock.
 
@@ -37,13 +31,6 @@ If one step of the volumes costs more, the volumes don't reveal the lot size."""
 MAX_GUESSED_LOT_VALUE = Decimal(10)
 """Maximum value of a lot if the data reveals no lot size: the smallest order."""
 
-READS_TEXTS = {"asked": "[vader, textblob, trend]", "asked_says": "who is asked", "agree": 2}
-READS_PRICES = {
-    "asked": "[trend]",
-    "asked_says": "no texts, so one voter decides on prices; with texts: [vader, textblob, trend], agree 2",
-    "agree": 1,
-}
-
 
 class Traded(NamedTuple):
     """An instrument of a new book."""
@@ -51,54 +38,37 @@ class Traded(NamedTuple):
     id: str
     lot_size: Decimal = Decimal("0.0001")
     tick_size: Decimal = Decimal("0.01")
+    shortable: bool = False
+    """Whether to short it even if it is spot."""
 
 
 class Fitted(NamedTuple):
     """Settings of a new book that depend on its data; the defaults suit one-minute bars with texts."""
 
     instruments: tuple[Traded, ...]
-    bar_min: float = 1
+    bar_s: int = 60
     periods_per_year: int = 365
     flash_move_pct: float = 2.0
-    max_volume_pct: str = "10.0"
-    """`null` if the data has no volume: a share of zero would fill nothing."""
+    has_volume: bool = True
+    """Without volume, fills cannot be limited to a share of it."""
     has_texts: bool = True
     text_keys: tuple[str, ...] | None = None
     """Keys of the texts to follow; None follows the instruments' own symbols."""
 
-    def settings(self) -> dict[str, Any]:
-        """Return the values of the book template's placeholders, except its instruments."""
-        bar_min = max(1, math.ceil(self.bar_min))
-        every_min, window_min, is_long = max(15, bar_min), max(60, bar_min), bar_min >= LONG_BAR_MIN
-        fast, slow = (60, 240) if bar_min < HOUR_MIN else (24, 96) if bar_min < DAY_MIN else (10, 50)
-        symbols = tuple(dict.fromkeys(base_of(each.id) for each in self.instruments))
-        return {
-            **(READS_TEXTS if self.has_texts else READS_PRICES),
-            "keys": symbols if self.text_keys is None else self.text_keys,
-            "currency": self._currency(),
-            "periods_per_year": self.periods_per_year,
-            "bar_s": round(self.bar_min * 60),
-            "ema_fast": fast,
-            "ema_slow": slow,
-            "every_min": every_min,
-            "mark_every_min": min(window_min, DAY_MIN),
-            "window_min": window_min,
-            "max_age_s": 60 * window_min,
-            "crash_move_pct": float(f"{0.5 * math.sqrt(window_min / HOUR_MIN):.2g}"),
-            "on_news": "false" if is_long else "true",
-            "bias_ttl_min": 4 * every_min,
-            "max_price_age_s": max(300, 120 * bar_min),
-            "flash_move_pct": self.flash_move_pct,
-            "max_move_pct": "null" if is_long else 10.0,  # a long bar does not show a move of five minutes
-            "max_volume_pct": self.max_volume_pct,
-            "cooldown_min": window_min,
-            "voter_ms": 0 if is_long else 200,
-            "venue_ms": 0 if is_long else 100,
-            "venue_says": "0 fills at the next bar's open" if is_long else "each way, to the venue and back",
-        }
+    @property
+    def averages(self) -> tuple[int, int]:
+        """Periods of the fast and the slow moving average, in bars."""
+        return (60, 240) if self.bar_s < HOUR_S else (24, 96) if self.bar_s < DAY_S else (10, 50)
 
-    def _currency(self) -> str:
-        """Return the quote currency that all instrument names share, or USD if there is none."""
+    @property
+    def keys(self) -> tuple[str, ...]:
+        """Keys of the texts to use; empty uses all."""
+        symbols = tuple(dict.fromkeys(base_of(each.id) for each in self.instruments))
+        return symbols if self.text_keys is None else self.text_keys
+
+    @property
+    def currency(self) -> str:
+        """The quote currency that all instrument names share, or USD if there is none."""
         quoted = {currency_of(each.id) for each in self.instruments} - {""}
         return quoted.pop() if len(quoted) == 1 else "USD"
 
@@ -142,10 +112,10 @@ def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
     has_texts = bool(inventory.text_keys)
     return Fitted(
         instruments=tuple(Traded(market.key, _lot_of(market), market.tick_size) for market in markets),
-        bar_min=_bar_ns(markets, where) / NS_PER_MIN,
+        bar_s=round(_bar_ns(markets, where) / NS_PER_S),
         periods_per_year=365 if any(market.is_always_open for market in markets) else 252,
         flash_move_pct=float(f"{max(map(_flash_move_pct, markets)):.2g}") or 2.0,
-        max_volume_pct="10.0" if all(market.has_volume for market in markets) else "null",
+        has_volume=all(market.has_volume for market in markets),
         has_texts=has_texts,
         text_keys=_text_keys_of(inventory.text_keys, markets) if has_texts else None,
     )

@@ -35,7 +35,7 @@ def demo(
     """
     from quorum.cli.book.files import load_book
     from quorum.cli.book.fitting import Fitted, Traded
-    from quorum.cli.book.new import book_yaml, write_book
+    from quorum.cli.book.starter import book_yaml, write_book
     from quorum.cli.replay.replay import INTERRUPTED, run_replay
     from quorum.replay.settings import Settings
     from quorum.replay.synthetic import Scenario, write_archive

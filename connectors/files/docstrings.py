@@ -18,7 +18,7 @@ def event_docs() -> Docs:
 
 def setting_docs() -> Docs:
     """Return the docstrings of a book's sections and settings, by name: `RiskSettings`, `RiskSettings.order_pct`."""
-    return _docs("quorum.schemas") | _docs("quorum.schemas.book")
+    return _docs("quorum.schemas.book")
 
 
 @cache

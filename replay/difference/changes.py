@@ -15,6 +15,7 @@ from msgspec import inspect
 
 from quorum.agents.own_rule import rule_in
 from quorum.agents.series.graph import settings_of
+from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.replay.sweep import Scalar, with_values
 from quorum.schemas.book.book import Book
@@ -22,9 +23,9 @@ from quorum.schemas.book.breakers import BREAKERS, Reset
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import parse_book
-from quorum.schemas.book.starter import descriptions
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerAction
+from quorum.schemas.jsonschema import field_doc
 from quorum.strategies.library import library
 from quorum.strategies.runtime import UntrustedError, live, require_trusted
 
@@ -118,7 +119,7 @@ def changeable(book: Book) -> Changeable:
 
 def _settings(book: Book) -> Iterator[SettingOption]:
     shown = msgspec.structs.replace(book, rag=book.rag or RagSettings())
-    described, values = descriptions(), msgspec.to_builtins(shown)
+    docs, values = setting_docs(), msgspec.to_builtins(shown)
     for section in SECTIONS:
         if section == "rag":
             about = "hold entries back if similar trades lost; changing any of its settings also turns it on"
@@ -131,8 +132,9 @@ def _settings(book: Book) -> Iterator[SettingOption]:
                 only = inspect.LiteralType(("", *(model.name for model in _models(book))))
             if type(only) in _KINDS and not others:
                 choices = getattr(only, "values", ())
-                yield SettingOption(path, _KINDS[type(only)], value, described[path], len(types) > 1, choices)
-    yield SettingOption("cash", "number", values["cash"], described["cash"])
+                about = field_doc(type(getattr(shown, section)), field.name, docs)
+                yield SettingOption(path, _KINDS[type(only)], value, about, len(types) > 1, choices)
+    yield SettingOption("cash", "number", values["cash"], docs["Book.cash"])
     for rule, row in BREAKERS.items():
         for name, kind, default in (("actions", BreakerAction, row.action), ("resets", Reset, row.reset)):
             value, about = values["breakers"][name].get(rule), f"for {row.setting}; not set: {default}"

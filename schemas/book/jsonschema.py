@@ -6,6 +6,7 @@ single settings; only `parse.check_book` finds settings that contradict each oth
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import cast
 
@@ -41,6 +42,7 @@ _BY_BREAKER: Schema = {"propertyNames": {"enum": list(BREAKERS)}}
 _REFINED: dict[str, Schema] = {
     "strategy.with.*": {"type": ["number", "boolean"]},
     "risk.hours.*.zone": {"enum": list(ZONE_NAMES)},
+    "models.*.max_reply_tokens": {"default": None},
     "breakers.actions": _BY_BREAKER,
     "breakers.resets": _BY_BREAKER,
     **{path: {"default": value} for path, value in FILE_DEFAULTS.items()},
@@ -64,8 +66,17 @@ def book_schema(docs: Docs) -> Schema:
 
 def settings_in(section: Schema) -> dict[str, Schema]:
     """Return the settings of a section, or of each section in a list or map, by name; none for a plain value."""
-    inner = section.get("items") or section.get("additionalProperties") or section
-    return {name: each for name, each in inner.get("properties", {}).items() if not each.get("deprecated")}
+    return {name: each for name, each in entry_of(section).get("properties", {}).items() if not each.get("deprecated")}
+
+
+def entry_of(setting: Schema) -> Schema:
+    """Return the schema of each entry of a list or map; any other schema is returned as it is."""
+    return setting.get("items") or setting.get("additionalProperties") or setting
+
+
+def summary_of(setting: Schema) -> str:
+    """Return the first sentence of a setting's description."""
+    return re.split(r"(?<=[^.][.])\s", setting["description"], maxsplit=1)[0]
 
 
 def sections(section: Schema, path: str = "") -> Iterator[tuple[str, Schema]]:

@@ -1,7 +1,8 @@
-"""`quorum new`: books that validate, document every setting, and are never overwritten by accident."""
+"""`quorum new`: short books that trade, match their JSON Schema, and are never overwritten by accident."""
 
 from __future__ import annotations
 
+import json
 import math
 import re
 from pathlib import Path
@@ -11,13 +12,18 @@ import msgspec
 import pytest
 import typer
 import yaml
+from jsonschema import Draft7Validator
 from typer.testing import CliRunner, Result
 
 from quorum.cli.book import new
-from quorum.cli.book.files import load_book
+from quorum.cli.book.files import load_book, parse_settings
 from quorum.cli.book.fitting import Fitted, Traded
+from quorum.cli.book.starter import book_yaml
+from quorum.connectors.files.docstrings import setting_docs
+from quorum.connectors.files.strictyaml import parse_yaml
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.jsonschema import book_schema
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
@@ -30,7 +36,7 @@ NO_ARCHIVE = ("--archive", "", "--instrument", "C@x")
 
 def run(*args: str | Path) -> Result:
     app = typer.Typer()
-    new.register(app)
+    app.command()(new.new)
     return CliRunner().invoke(app, [str(arg) for arg in args])
 
 
@@ -82,6 +88,7 @@ def test_a_new_book_trades_on_an_archive_without_texts(
     assert (tmp_path / "run" / "trades.csv").read_text().count("\n") > 2
     book = load_book(tmp_path / "b.yaml")
     assert book.features.bar_s == 60 * length_min
+    assert (book.analysts.every_min, book.venue.latency_ms) == ((15, 100) if length_min == 1 else (length_min, 0))
     assert book.periods_per_year == (252 if closed_on else 365)
 
 
@@ -99,7 +106,7 @@ def test_with_few_texts_a_new_book_acts_only_on_a_quorum(fallback: str, tmp_path
     archive(tmp_path / "a", bars=moving(2000), tweets=[tweet("a", key="BTC")])
     path = tmp_path / "b.yaml"
     assert quorum("new", path, "--archive", tmp_path / "a").code == 0
-    path.write_text(path.read_text().replace('fallback: ""', f"fallback: {fallback}"))
+    path.write_text(path.read_text().replace("{agree: 2}", f"{{agree: 2, fallback: {fallback}}}"))
     result = quorum("replay", path, "--out", tmp_path / "run", "--no-report", "--json")
     questions = msgspec.json.decode(result.out)["questions"]
     assert (questions["fallbacks"], questions["none"]["abstained"] > 100) == (0, True)
@@ -167,14 +174,37 @@ def test_creates_a_valid_book_in_every_mode(mode: str, tmp_path: Path) -> None:
     assert load_book(tmp_path / "b.yaml").strategy.mode == mode
 
 
-def test_a_new_book_lists_every_setting_with_a_comment() -> None:
-    text = new.book_yaml(
-        "b", Fitted((Traded("A@x"), Traded("A/USD:USD-240329@x"))), "consensus", "archive", file="b.yaml"
-    )
-    written = set(re.findall(r"^[ #-]*([a-z_]+):|[{,] ?([a-z_]+):", text, re.MULTILINE))
-    assert settings_of(Book) - {name for names in written for name in names} == set()
-    for line in text.splitlines():
-        assert not re.match(r" *(- )?[a-z_]+: +\S", line) or "  # " in line or "id:" in line, line
+@pytest.mark.parametrize("mode", ["", *get_args(Mode)])
+@pytest.mark.parametrize("rule", ["", "rsi_reversion"])
+@pytest.mark.parametrize(
+    "fitted",
+    [Fitted((Traded("A@x"),)), Fitted((Traded("A/USD:USD-240329@x"),), 86_400, has_volume=False, has_texts=False)],
+)
+def test_the_starter_has_at_most_30_lines_and_the_full_book_is_the_same(mode: str, rule: str, fitted: Fitted) -> None:
+    short, full = (book_yaml("b", fitted, mode, "a", file="b.yaml", rule=rule, full=full) for full in (False, True))
+    assert len(short.splitlines()) <= 30
+    first, second = (parse_settings(parse_yaml(text), Path("b.yaml")) for text in (short, full))
+    assert msgspec.json.encode(first) == msgspec.json.encode(second)
+    for text in (short, full):
+        Draft7Validator(book_schema(setting_docs())).validate(parse_yaml(text))
+
+
+def test_the_full_book_has_every_setting_with_a_comment(tmp_path: Path) -> None:
+    run(tmp_path / "b.yaml", "--full", *NO_ARCHIVE)
+    commented = re.findall(r"^[ #]*([a-z_]+):.*  # \S", (tmp_path / "b.yaml").read_text(), re.MULTILINE)
+    assert settings_of(Book) - set(commented) == set()
+
+
+def test_the_starter_names_a_schema_that_lies_beside_it(tmp_path: Path) -> None:
+    run(tmp_path / "b.yaml", *NO_ARCHIVE)
+    first_line = (tmp_path / "b.yaml").read_text().partition("\n")[0]
+    schema = tmp_path / first_line.removeprefix("# yaml-language-server: $schema=")
+    assert json.loads(schema.read_text("utf-8")) == book_schema(setting_docs())
+
+
+def test_the_starter_shorts_derivatives_but_not_spot(tmp_path: Path) -> None:
+    run(tmp_path / "b.yaml", "--archive", "", "--instrument", "BTC/USDT@x", "--instrument", "BTC/USDT:USDT@x")
+    assert [each.shortable for each in load_book(tmp_path / "b.yaml").instruments] == [False, True]
 
 
 def test_an_existing_book_is_overwritten_only_with_force(tmp_path: Path) -> None:
@@ -212,7 +242,7 @@ def test_rejects_a_path_that_cannot_be_written(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("hostile", ["a # b", "a: b", "'", '"', "null", "~", "- x", "{a}", "*x", "&x", "€", "1.0"])
 def test_yaml_special_characters_in_values_survive_a_round_trip(hostile: str) -> None:
-    text = new.book_yaml("b", Fitted((Traded(f"{hostile.replace(' ', '')}@x"),)), "consensus", hostile, file="b.yaml")
+    text = book_yaml("b", Fitted((Traded(f"{hostile.replace(' ', '')}@x"),)), "consensus", hostile, file="b.yaml")
     book: dict[str, Any] = yaml.safe_load(text)
     assert book["archive"] == hostile
     assert book["instruments"][0]["id"] == f"{hostile.replace(' ', '')}@x"

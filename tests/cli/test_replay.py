@@ -89,7 +89,7 @@ def test_from_and_to_bound_the_replay_and_add_a_warm_up_caveat(tmp_path: Path) -
 def test_verdicts_of_an_earlier_run_reproduce_its_log(tmp_path: Path) -> None:
     first, again = tmp_path / "first", tmp_path / "again"
     assert quorum("replay", BTC, *DAY, "--out", first, "--no-report").code == 0
-    strict = book(tmp_path, ("on_unrecorded: ask ", "on_unrecorded: fail"))
+    strict = book(tmp_path, ("cash: ", "on_unrecorded: fail\ncash: "))
     result = quorum("replay", strict, *DAY, "--out", again, "--no-report", "--json", "--verdicts", first)
     assert result.code == 0, result.err
     assert all(model["asked"] == 0 < model["recorded"] for model in json.loads(result.out)["run"]["coverage"].values())
@@ -129,7 +129,7 @@ def test_warns_of_a_book_that_cannot_trade_and_replays_it(tmp_path: Path) -> Non
 
 
 def test_a_run_without_trades_explains_why(tmp_path: Path) -> None:
-    cramped = book(tmp_path, ("min_notional: 10 ", "min_notional: 90000 "))
+    cramped = book(tmp_path, ("lot_size: ", "min_notional: 90000, lot_size: "))
     result = quorum("replay", cramped, *DAY, "--out", tmp_path / "run", "--no-report")
     assert result.code == 0
     assert re.search(r"will not trade: its largest order is worth 20,000.00 USD, .* less than 90,000.00", result.err)
@@ -142,7 +142,7 @@ def test_a_run_without_trades_explains_why(tmp_path: Path) -> None:
 
 def test_a_finished_run_replaces_the_earlier_one_but_a_failed_run_does_not(tmp_path: Path) -> None:
     run = tmp_path / "run"
-    strict = book(tmp_path, ("on_unrecorded: ask ", "on_unrecorded: fail"))
+    strict = book(tmp_path, ("cash: ", "on_unrecorded: fail\ncash: "))
     assert refusal("replay", strict, *DAY, "--out", run).endswith("ask or hold")
     assert {path.name for path in run.iterdir()} == KEPT
     assert quorum("replay", BTC, *DAY, "--out", run).code == 0
@@ -249,7 +249,7 @@ def test_rejects_a_bad_option_before_writing_anything(
 
 
 def test_rejects_bars_that_do_not_add_up_to_the_books_bar_s(tmp_path: Path) -> None:
-    other = book(tmp_path, ("bar_s: 60 ", "bar_s: 90 "))
+    other = book(tmp_path, ("bar_s: 60,", "bar_s: 90,"))
     error = refusal("replay", other, "--archive", EXAMPLES / "archive", *DAY, "--out", tmp_path / "run")
     assert "its bars last 60 s" in error
     assert "features.bar_s is 90" in error

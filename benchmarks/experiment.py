@@ -52,7 +52,7 @@ def timed(matrix: Path, option: str, disturb: Callable[[], None] | None = None) 
     """Run the experiment in a new folder, and return the seconds and its files. Call `disturb` once it is under way."""
     with TemporaryDirectory(dir=matrix.parent) as folder:
         out, began = Path(folder), time.perf_counter()
-        command = [sys.executable, "-m", "quorum.cli", "experiment", "run", str(matrix), "--out", folder, option]
+        command = [sys.executable, "-m", "quorum.cli", "sweep", str(matrix), "--out", folder, option]
         environment = os.environ | {"QUORUM_TRIAL_LOG": str(out / "trials")}
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:  # noqa: S603
             while disturb and process.poll() is None:

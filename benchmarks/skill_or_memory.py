@@ -1,4 +1,4 @@
-"""Counts how often `quorum memory-test` is right about planted models, each on many synthetic markets.
+"""Counts how often `quorum models memory-test` is right about planted models, each on many synthetic markets.
 
 The models read only the rendered prompt. Hourly returns have momentum, so skill is possible, and are twice as large
 before the cut-off as after it. Run `python -m benchmarks.skill_or_memory [MARKETS]`.

@@ -30,14 +30,14 @@ class Entry(NamedTuple):
 
 PANELS = {
     "Backtest": {
-        "demo": Entry("replay.demo:demo", "Backtest a synthetic market with news. Needs no data or key."),
+        "demo": Entry("backtest.demo:demo", "Backtest a synthetic market with news. Needs no data or key."),
         "new": Entry("book.new:new", "Write a starter book or strategy file."),
-        "replay": Entry("replay.replay:replay", "Backtest a book, or repeat a run with a change (alias: backtest)."),
-        "sweep": Entry("replay.sweep:sweep", "Backtest many settings, and compare the results."),
-        "compare": Entry("replay.compare:compare", "Compare a run with another, or a live run with its backtest."),
-        "explain": Entry("", "Show where a run's profit came from, and whether it is luck."),
-        "why": Entry("", "Explain an order, a verdict, or why there was no trade."),
-        "audit": Entry("replay.replay:audit", "Repeat a run, and check that it gives the same log."),
+        "replay": Entry("backtest.replay:replay", "Backtest a book, or repeat a run with a change (alias: backtest)."),
+        "sweep": Entry("backtest.sweep:sweep", "Backtest many settings, and compare the results."),
+        "compare": Entry("backtest.compare:compare", "Compare a run with another, or a live run with its backtest."),
+        "explain": Entry("backtest.explain:explain", "Show where a run's profit came from, and whether it is luck."),
+        "why": Entry("backtest.why:why", "Explain an order, a verdict, or why there was no trade."),
+        "audit": Entry("backtest.replay:audit", "Repeat a run, and check that it gives the same log."),
         "strategy": Entry("book.strategy:commands", "List the built-in rules; check and trust your own."),
     },
     "Data": {
@@ -46,7 +46,7 @@ PANELS = {
         "lake": Entry("", "Maintain the permanent copy of all topics."),
     },
     "Models": {
-        "models": Entry("", "Test, record, train and promote the models that vote."),
+        "models": Entry("models.commands:commands", "Test, record, train and promote the models that vote."),
     },
     "Live": {
         "live": Entry("", "Trade live, on paper or at a venue."),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -13,6 +14,22 @@ Overrides = Annotated[
     typer.Option("--set", metavar="PATH=VALUE", help="Override a setting of the book: risk.order_pct=5. Repeatable."),
 ]
 """Every command that reads a book file takes this, and passes it to a loader of `cli.book.files`."""
+Archive = Annotated[
+    str | None,
+    typer.Option(
+        metavar="PLACE", help="Market data and texts: a folder, a file or s3://BUCKET/PREFIX. Default: the book's."
+    ),
+]
+Start = Annotated[str | None, typer.Option("--from", metavar="TIME", help="Start, UTC: 2017-03-01[T12:00].")]
+End = Annotated[str | None, typer.Option("--to", metavar="TIME", help="End, UTC, exclusive.")]
+Verdicts = Annotated[
+    str | None, typer.Option(metavar="PLACE", help="Run or archive whose recorded answers are used first.")
+]
+Cassette = Annotated[
+    Path | None,
+    typer.Option(help="Folder of recorded model calls. Missing answers are asked once, within the budget, and saved."),
+]
+AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON document.")]
 
 
 def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:

@@ -12,24 +12,8 @@ import typer
 def unmerged() -> dict[str, Any]:
     """Return the commands by name."""
     app = typer.Typer(rich_markup_mode=None)
-    _backtest_and_models(app)
     _data_live_and_tools(app)
     return dict(typer.main.get_group(app).commands)
-
-
-def _backtest_and_models(app: typer.Typer) -> None:
-    from quorum.cli.book import models
-    from quorum.cli.experiments import attribution, experiment, gap, imported, ledger, luck, recall
-    from quorum.cli.learning import boost, model, retrain, train
-    from quorum.cli.replay import calibration, dataset, record, whatif, why
-
-    for each in (record, recall, luck, experiment, imported, whatif, ledger, attribution, gap, why, dataset, train):
-        each.register(app)
-    models.register(app)
-    model.register(app)
-    retrain.register(model.commands)
-    boost.register(train.commands)
-    calibration.register(models.commands)
 
 
 def _data_live_and_tools(app: typer.Typer) -> None:

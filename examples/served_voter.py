@@ -1,4 +1,4 @@
-"""Lets a model from `quorum train lora` vote from Ollama or vLLM, as a voter of kind `python` (docs/training.md)."""
+"""Lets a model from `quorum models train lora` vote from Ollama or vLLM, with kind `python` (docs/training.md)."""
 
 import json
 import os

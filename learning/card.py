@@ -63,7 +63,7 @@ def read_card(folder: Path) -> Card:
     """Read the card of a folder. Raises ArchiveError if it is missing or invalid, or the model has changed."""
     path = folder / CARD
     if not path.is_file():
-        raise ArchiveError(f"{folder}: has no {CARD}; name a folder that `quorum train` has finished")
+        raise ArchiveError(f"{folder}: has no {CARD}; name a folder that `quorum models train` has finished")
     try:
         card = msgspec.json.decode(path.read_bytes(), type=Card)
     except msgspec.DecodeError as error:

@@ -52,7 +52,7 @@ def register(registry: Path, trained: Path, family: str) -> Version:
     if not card.file.endswith(".gguf"):
         raise ArchiveError(f"{trained}: serves {card.file}, but only a GGUF file can vote")
     if EVALUATED not in card.metrics:
-        raise ArchiveError(f"{trained}: has not been evaluated; run `quorum train evaluate` first")
+        raise ArchiveError(f"{trained}: has not been evaluated; run `quorum models train evaluate` first")
     folder = registry / f"{family}-{file_sha256(trained / CARD)[:DIGITS]}"
     if not folder.exists():
         registry.mkdir(parents=True, exist_ok=True)

@@ -46,9 +46,9 @@ FAILED = "failed"
 """Subfolder for the log of a failed run, if the folder already has a completed run."""
 TRIPS = "round_trips.csv"
 REPORT = "report.html"
-LEDGER = "ledger.json"
-"""Added by `quorum ledger`."""
-FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", REPORT, LEDGER)
+EARNINGS = "earnings.json"
+"""Added by `quorum explain --voters`."""
+FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", REPORT, EARNINGS)
 """Files that are computed from a completed run."""
 
 _TYPE = b'{"type":"'

@@ -13,9 +13,9 @@ from typing import Literal
 
 import msgspec
 
+from quorum.cli.backtest.replay import run_with_progress
+from quorum.cli.backtest.sweep import TABLE, run_sweep
 from quorum.cli.book.files import archive_of, build_book
-from quorum.cli.replay.replay import run_with_progress
-from quorum.cli.replay.sweep import TABLE, run_sweep
 from quorum.cli.span import parse_span
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.run import Run as Replay

@@ -12,7 +12,7 @@ from typing import Any, get_args
 import pyarrow as pa
 
 from quorum.agents.rules.money import CONTEXT, ZERO
-from quorum.experiments.ledger.shares import ledger_of
+from quorum.experiments.earnings.shares import earnings_of
 from quorum.replay.log import JOURNAL
 from quorum.replay.report.attribution.tables import attribute
 from quorum.replay.report.compare import METRICS, Finished
@@ -127,9 +127,9 @@ class Run(Displayed):
         tables = attribute(self._results).by
         return _table(PARTS, ((by, part.name, part.trades, part.pnl) for by, parts in tables.items() for part in parts))
 
-    def ledger(self, workers: int = 1) -> Table:
+    def earnings(self, workers: int = 1) -> Table:
         """Replay every coalition of voters, and return what each voter earned; see docs/explaining.md."""
-        lines = ledger_of(self._finished(), workers=workers).lines
+        lines = earnings_of(self._finished(), workers=workers).lines
         return _table(VOTERS, ((x.label, x.share, x.bill_usd, x.net, *(x.interval or (None, None))) for x in lines))
 
     def plot(self, instrument: str | None = None) -> Figure:

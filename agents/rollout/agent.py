@@ -214,7 +214,7 @@ class Rollout(Agent[RolloutState]):
             yield self._move(cause, name, NEXT[trial.stage], f"{accuracy_of(standing)} allows it")
         elif not against and not trial.is_announced:
             trial.is_announced = True
-            text = f"{name} may be promoted; see `quorum model status {self.book.name}`"
+            text = f"{name} may be promoted; see `quorum models status {self.book.name}`"
             yield self.emit(AlertRaised, cause, severity="info", text=text)
 
     def objection(self, model: str) -> str:

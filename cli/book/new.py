@@ -10,9 +10,12 @@ from typing import Annotated
 
 import typer
 
+from quorum.cli.options import refuse_options
+
 
 def new(
-    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="File to write.")],
+    ctx: typer.Context,
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py", help="File to write.")],
     instrument: Annotated[
         list[str] | None, typer.Option(help="SYMBOL@venue; repeatable. Default: all in the archive.")
     ] = None,
@@ -33,12 +36,22 @@ def new(
     archive, or without an archive, only the price-based voter is asked. No voter needs a network.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
+
+    A name that ends in .py starts a strategy file instead, as a copy of --rule (default: rsi_reversion).
+
+    Example: quorum new mine.py --rule rsi_reversion
     """
     from quorum.cli.book.files import build_book
     from quorum.cli.book.fitting import fitted_to
     from quorum.cli.book.starter import book_yaml, write_book
     from quorum.connectors.files.strictyaml import parse_yaml
 
+    if book.suffix == ".py":
+        from quorum.cli.book.strategy import write_strategy
+
+        refuse_options(ctx, "a strategy file", *ctx.params.keys() - {"book", "rule", "force"})
+        write_strategy(book, rule or "rsi_reversion", force=force)
+        return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
     fitted = fitted_to(archive, instrument or [])

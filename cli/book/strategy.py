@@ -1,4 +1,4 @@
-"""`quorum strategy`: start a rule from a template, check it, list what there is to build on, and trust a file."""
+"""`quorum strategy`: list the rules and indicators to build on, check a rule, and trust a file."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from quorum.cli.options import Archive, Overrides
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -18,31 +19,22 @@ if TYPE_CHECKING:
 SYNTHETIC = ("BTC/USD@synthetic", "ETH/USD@synthetic")
 SYNTHETIC_DAYS = 21
 
-commands = typer.Typer(help="Write and check your own trading rule. See docs/strategies.md.", no_args_is_help=True)
+commands = typer.Typer(
+    help="List the built-in rules; check and trust your own. See docs/strategies.md.", no_args_is_help=True
+)
 
 
-@commands.command("new")
-def new(
-    file: Annotated[Path, typer.Argument(help="File to write, such as mine.py.")],
-    template: Annotated[
-        str, typer.Option("--from", help="Rule to copy; see `quorum strategy list`.")
-    ] = "rsi_reversion",
-) -> None:
-    """Start a strategy file as a copy of a rule that comes with Quorum.
-
-    Example: quorum strategy new mine.py --from rsi_reversion
-    """
+def write_strategy(file: Path, template: str, *, force: bool) -> None:
+    """Start a strategy file as a copy of a rule that comes with Quorum. Raises BookError."""
     from quorum.strategies.library import library
 
     if template not in library():
-        raise BookError(f"--from {template}: no such rule; choose one of {', '.join(library())}")
-    if file.suffix != ".py":
-        raise BookError(f"{file}: the name of a strategy file must end in .py")
+        raise BookError(f"--rule {template}: no such rule; choose one of {', '.join(library())}")
     try:
-        with file.open("x", encoding="utf-8") as written:
+        with file.open("w" if force else "x", encoding="utf-8") as written:
             written.write(library()[template].source)
     except FileExistsError:
-        raise BookError(f"{file}: already exists; choose another name") from None
+        raise BookError(f"{file}: already exists; choose another name, or overwrite it with --force") from None
     sys.stdout.write(
         f"Wrote {file}. Try it with `quorum strategy check {file}`, and name it in a book:\n\n"
         f"    strategy: {{rule: {file.name}}}\n"
@@ -62,7 +54,7 @@ def list_() -> None:
     from quorum.strategies.library import library
     from quorum.strategies.load import load
 
-    lines = ["Rules. Name one in a book, or copy it with `quorum strategy new FILE --from NAME`.", ""]
+    lines = ["Rules. Name one in a book, or copy it with `quorum new FILE.py --rule NAME`.", ""]
     for name, code in library().items():
         settings = ", ".join(f"{path}: {x:g}" for path, x in settings_of(rule_in(code, load(code))()).items())
         lines += [f"  {name}{f'  with: {{{settings}}}' if settings else ''}", _summary(load(code)["__doc__"])]
@@ -86,8 +78,9 @@ def _parameter(name: str, default: object) -> str:
 
 @commands.command("check")
 def check(
-    file: Annotated[Path, typer.Argument(help="A book, to use its settings and archive; or a strategy file alone.")],
-    archive: Annotated[str | None, typer.Option(help="Market data for a book. Default: the book's.")] = None,
+    file: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py", help="A book, or a strategy file alone.")],
+    overrides: Overrides = None,
+    archive: Archive = None,
     events: Annotated[int, typer.Option(min=1, help="Use at most this many market events.")] = 200_000,
     within_s: Annotated[float, typer.Option("--within", min=1.0, max=86_400.0, help="Seconds to allow.")] = 600.0,
 ) -> None:
@@ -112,10 +105,12 @@ def check(
     from quorum.strategies.confined import confined
 
     is_alone = file.suffix == ".py"
-    if is_alone and archive:
-        raise BookError(f"{file}: --archive needs a book, which names the instruments; check a BOOK.yaml instead")
+    if is_alone and (archive or overrides):
+        raise BookError(f"{file}: {'--archive' if archive else '--set'} needs a book; check a BOOK.yaml instead")
     sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
-    book = parse_settings(sample | {"strategy": {"rule": file.name}}, file) if is_alone else inspect_book(file)
+    book = (
+        parse_settings(sample | {"strategy": {"rule": file.name}}, file) if is_alone else inspect_book(file, overrides)
+    )
     code = book.strategy.rule
     if isinstance(code, str):
         raise BookError(f"{file}: its rule is {code}, which is built in; name a file as strategy.rule")

@@ -67,7 +67,7 @@ def backfill_(
     """
     import asyncio
 
-    from quorum.cli.replay.progress import fetch_progress
+    from quorum.cli.backtest.progress import fetch_progress
     from quorum.cli.span import parse_time
     from quorum.connectors.backfill.state import BackfillRequest
     from quorum.connectors.importers.settings import check_instrument, parse_interval

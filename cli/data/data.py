@@ -111,7 +111,7 @@ def show(
 
 
 def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: ANN401 - the result of `read`
-    from quorum.cli.replay.progress import fetch_progress
+    from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.archive.held import archive_files
     from quorum.connectors.store.opening import open_store
 

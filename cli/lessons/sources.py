@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from quorum.agents.lessons.search import Case
 from quorum.agents.lessons.status import Lesson
+from quorum.cli.backtest.replay import INTERRUPTED, run_with_progress
 from quorum.cli.book.files import archive_of, load_book
 from quorum.cli.cluster import cluster, loaded_registry, running_book
 from quorum.cli.live.control import chosen
-from quorum.cli.replay.replay import INTERRUPTED, run_with_progress
 from quorum.cli.span import parse_span
 from quorum.replay.report.lessons import read_cases, read_lessons
 from quorum.replay.run import Run

@@ -33,7 +33,7 @@ def read_weights(path: Path) -> Weights:
 
 
 def _trained(head: bytes, path: Path) -> Trained | None:
-    """Return what the beginning of a file says about its training, if `quorum train` has written it."""
+    """Return what the beginning of a file says about its training, if `quorum models train` has written it."""
     key = len(TRAINED_KEY).to_bytes(8, "little") + TRAINED_KEY.encode() + _STRING.to_bytes(4, "little")
     _, found, rest = head.partition(key)
     if not found:

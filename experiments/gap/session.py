@@ -26,7 +26,7 @@ from quorum.schemas.topics import TOPIC_OF
 
 Timed = tuple[int, int, Event]
 """When a replay journals an event, its rank among the events of that time, and the event."""
-NOT_LIVE = "its journal has no market data, so it is not a live session; write one with `quorum export BOOK`"
+NOT_LIVE = "is not a live session from `quorum books export`; to compare two backtests, name both"
 
 
 class Session:

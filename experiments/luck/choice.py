@@ -1,7 +1,7 @@
 """A run, and the runs that it was chosen from: all that a verdict needs apart from the log of trials.
 
-Sweeps and experiments store their choice, so that `quorum luck` can judge it again after more trials. A folder may come
-from anyone; reading it runs no code.
+Sweeps and experiments store their choice, so that `quorum explain` can judge it again after more trials. A folder may
+come from anyone; reading it runs no code.
 """
 
 from __future__ import annotations
@@ -112,7 +112,9 @@ def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
 
 def hindsight_caveats(book: Book) -> list[str]:
     """Return a warning if the book's models may know what happened."""
-    warning = "A model may remember this period from its training, which looks like skill; see `quorum memory-test`."
+    warning = (
+        "A model may remember this period from its training, which looks like skill; see `quorum models memory-test`."
+    )
     return [warning] if book.asks_outside else []
 
 

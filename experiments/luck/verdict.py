@@ -1,7 +1,7 @@
 """Decides what a careful person would conclude from a backtest, and says it in plain words.
 
-Every test runs on the edge: the daily returns less what a constant share of the market would have earned. docs/experiments.md
-explains the rules, and `python -m benchmarks.luck` measures how often they are right.
+Every test runs on the edge: the daily returns less what a constant share of the market would have earned.
+docs/experiments.md explains the tests, and `python -m benchmarks.luck` measures how often they are right.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ IMPLAUSIBLE_SHARPE = 8
 """An annual Sharpe ratio above this is more often a mistake than an edge."""
 ASSUMPTION = (
     "This assumes no selection outside the counted trials, such as training in Gymnasium; declare more with"
-    " `quorum luck --other-trials N`."
+    " `quorum explain --other-trials N`."
 )
 
 Finding = Literal["skill", "luck", "market", "loss", "unknown"]

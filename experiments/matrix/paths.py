@@ -1,6 +1,6 @@
 """Judges the paths of an experiment: test windows, chained as if one account had traded them all.
 
-A path is compared with buy and hold on its own days, and its edge is tested as `quorum luck` tests that of one run.
+A path is compared with buy and hold on its own days, and its edge is tested as `quorum explain` tests that of one run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Trades when gradient-boosted trees expect a move that pays for its costs. `quorum train boost` writes boost.json.
+"""Trades when boosted trees expect a move that pays for its costs. `quorum models train boost` writes boost.json.
 
 To use other features, change the parameters of `wanted`, and train again into the same folder.
 """

@@ -104,9 +104,9 @@ def read_manifest(folder: Path) -> Manifest:
     try:
         manifest = msgspec.json.decode((folder / MANIFEST).read_bytes(), type=Manifest)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
-        raise ArchiveError(f"{folder}: is not a folder of examples; make one with `quorum train data`") from None
+        raise ArchiveError(f"{folder}: is not a folder of examples; make one with `quorum models train data`") from None
     if manifest.form != FORM:
-        raise ArchiveError(f"{folder}: has prompts of another release; run `quorum train data` again")
+        raise ArchiveError(f"{folder}: has prompts of another release; run `quorum models train data` again")
     return manifest
 
 
@@ -115,7 +115,7 @@ def read_split(folder: Path, split: Split) -> list[Example]:
     manifest, path = read_manifest(folder), folder / f"{split}.jsonl"
     data = path.read_bytes()
     if sha256(data).hexdigest() != manifest.sha256.get(split):
-        raise ArchiveError(f"{path}: has changed since it was written; run `quorum train data` again")
+        raise ArchiveError(f"{path}: has changed since it was written; run `quorum models train data` again")
     return msgspec.json.Decoder(Example).decode_lines(data)
 
 

@@ -66,7 +66,7 @@ def evaluate(
 def _served(path: Path) -> LlamaVoter:
     weights = read_weights(path)
     if weights.trained is None:
-        raise ArchiveError(f"{path}: was not written by `quorum train lora`; measure it in a replay instead")
+        raise ArchiveError(f"{path}: was not written by `quorum models train lora`; measure it in a replay instead")
     return LlamaVoter(weights, ModelSettings(kind="local", weights=weights))
 
 

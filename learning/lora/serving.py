@@ -29,7 +29,7 @@ def quantize(model: Path, out: Path, quantization: Quantization) -> Card:
     """Write a model at another precision into a new folder. Its card has no metrics, because it answers differently."""
     card = read_card(model)
     if not (model / MERGED).is_dir():
-        raise ArchiveError(f"{model}: has no folder {MERGED}; name the folder that `quorum train lora` wrote")
+        raise ArchiveError(f"{model}: has no folder {MERGED}; name the folder that `quorum models train lora` wrote")
     check_new(out)
     with NewFolder(out, (GGUF, MODELFILE, CARD)) as new:
         sha256 = write_served(model / MERGED, new.path, quantization, read_weights(model / card.file).trained)

@@ -14,9 +14,9 @@ import pyarrow.parquet as pq
 from quorum.replay.archive.sources import Input
 from quorum.replay.cassette.gateway import Coverage
 from quorum.replay.measures.prices import PriceSampler
-from quorum.replay.report.ledger import with_kept_ledger
+from quorum.replay.report.earnings import with_kept_earnings
 from quorum.replay.report.outputs import finish
-from quorum.replay.rundir import BOOK, LEDGER, REPORT, SUMMARY, TRIPS
+from quorum.replay.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError
 
@@ -76,9 +76,9 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         (again / "log").symlink_to((run_dir / "log").resolve())
         prices.write(again / "prices.parquet")
         summary = finish(again, facts, report=REPORT in made)
-        if REPORT in made and (run_dir / LEDGER).is_file():
+        if REPORT in made and (run_dir / EARNINGS).is_file():
             page = again / REPORT
-            page.write_bytes(with_kept_ledger(page.read_bytes(), run_dir / LEDGER, summary.log_sha256))
+            page.write_bytes(with_kept_earnings(page.read_bytes(), run_dir / EARNINGS, summary.log_sha256))
         for name in made:
             if not (run_dir / name).is_file():
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")

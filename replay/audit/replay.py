@@ -25,7 +25,7 @@ from quorum.replay.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.replayed import Replayed
 from quorum.replay.run import run_facts
-from quorum.replay.rundir import LEDGER, RunDir
+from quorum.replay.rundir import EARNINGS, RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
@@ -181,8 +181,10 @@ class Repeated:
             self._trusted.append("that the run ended where its log ends; it left no summary")
         if made:
             self._trusted.append("timing in summary.json")
-        if (self._run.root / LEDGER).is_file():
-            self._trusted.append(f"{LEDGER} and its section of the report; `quorum ledger` computes them again")
+        if (self._run.root / EARNINGS).is_file():
+            self._trusted.append(
+                f"{EARNINGS} and its section of the report; `quorum explain --voters` computes them again"
+            )
         return Audited(
             journal_entries=self._log.lines[JOURNAL],
             market_events=self._rows if ended_early else self._engine.rows,

@@ -226,7 +226,7 @@ def _check_allowed(book: Book, change: Change) -> None:
     for path in change.settings:
         if path not in allowed and not path.startswith(PARAMETER):
             close = get_close_matches(path, allowed, n=1, cutoff=0.8)
-            advice = f"did you mean {close[0]}?" if close else "edit the book and use `quorum replay`"
+            advice = f"did you mean {close[0]}?" if close else "use `quorum replay BOOK.yaml --set`"
             raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")
 
 

@@ -84,7 +84,7 @@ def _own_archive(run: Finished, replayed: Replayed) -> Path:
         problem = "has changed since the run; replay the book again, or accept other data with"
     else:
         problem = "was not found; start Quorum in the directory where the run was made, or use"
-    error = ArchiveError(f"{run.folder}: its archive {problem} `quorum whatif RUN --archive PLACE`")
+    error = ArchiveError(f"{run.folder}: its archive {problem} `quorum replay RUN --archive PLACE`")
     error.add_note(f"the run read {replayed.archive}")  # the command line prints notes, and the API does not
     raise error
 

@@ -192,7 +192,7 @@ class Trading:
             events.append(self._end(order, at, observed_at, reason))
 
     def _price(self, order: Working, hit: Hit, _at: int, /) -> Decimal:
-        """Return the price of a fill. `quorum gap` replaces this and `_fee` by those of a live session."""
+        """Return the price of a fill. `quorum compare` replaces this and `_fee` by those of a live session."""
         return self._costs[order.index].price(order.request, hit, self._instruments[order.index].tick_size)
 
     def _fee(self, order: Working, hit: Hit, _at: int, price: Decimal, quantity: Decimal, /) -> Decimal:

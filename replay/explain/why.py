@@ -119,9 +119,12 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
     )
 
 
-def order_id(place: Finder, id: str) -> str:
-    """Return the full id of the order whose id begins with `id`. Raises ArchiveError if there is not exactly one."""
-    return _only(place.find([id_prefix_mark(id)], None, OrderRequested), place, id, "order").id
+def order_or_verdict(place: Finder, id: str) -> Event:
+    """Return the order or verdict whose id begins with `id`. Raises ArchiveError if there is not exactly one."""
+    marks = [id_prefix_mark(id)]
+    verdicts: Iterator[Answer] = place.find(marks, None, VerdictGiven, VerdictFailed)
+    events: list[Event] = [*place.find(marks, None, OrderRequested), *verdicts]
+    return _only(events, place, id, "order or verdict")
 
 
 def _only(events: Iterable[E], place: Finder, id: str, what: str) -> E:

@@ -120,7 +120,7 @@ def _unanswered(run: Finished) -> Iterator[str]:
         if count.unanswered:
             yield (
                 f"{model} has no answer to {count.unanswered:,} of {count.requests:,} questions and did not vote on"
-                " them, which may explain a difference; `quorum record` asks it."
+                " them, which may explain a difference; `quorum models record` asks it."
             )
 
 

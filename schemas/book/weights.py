@@ -8,7 +8,7 @@ from quorum.schemas.fields import Name, PositiveInt, TimeOrZero
 
 
 class Trained(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What `quorum train` has written into a GGUF file about its model."""
+    """What `quorum models train` has written into a GGUF file about its model."""
 
     form: Name
     """How the model must be asked."""

@@ -1,4 +1,4 @@
-"""Rules that a book can name, and that `quorum strategy new --from` copies."""
+"""Rules that a book can name, and that `quorum new FILE.py --rule` copies."""
 
 from functools import cache
 from pathlib import Path

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorum.api.security.credentials import SCOPES
-from quorum.cli.replay.demo import INSTRUMENT
+from quorum.cli.backtest.demo import INSTRUMENT
 from tests.api.serving import Server
 from tests.patience import PATIENCE_S
 

@@ -6,26 +6,20 @@ from pathlib import Path
 
 import msgspec
 import pytest
-import typer
-from typer.testing import CliRunner
 
-from quorum.cli.replay.calibration import register
 from quorum.replay.measures.calibration import calibrations
 from quorum.replay.rundir import RunDir
-from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
+from tests.cli.commands import quorum, refusal
 from tests.replay.plausible import plausible
 
 BTC = "BTC/USDT@x"
 
 
 def run(*arguments: str | Path) -> str:
-    models = typer.Typer()
-    models.callback()(lambda: None)
-    register(models)
-    done = CliRunner().invoke(models, ["calibration", *map(str, arguments)], catch_exceptions=False)
-    assert done.exit_code == 0
-    return done.output
+    done = quorum("models", "calibration", *arguments)
+    assert done.code == 0
+    return done.out
 
 
 @pytest.fixture(scope="module")
@@ -54,15 +48,13 @@ def test_calibration_pools_several_runs(root: Path) -> None:
 def test_calibration_reports_a_run_without_outcomes(root: Path, tmp_path: Path) -> None:
     (tmp_path / "log").mkdir()
     (tmp_path / "book.json").write_bytes((root / "book.json").read_bytes())
-    with pytest.raises(ArchiveError, match="no log was kept, so there are no outcomes"):
-        run(tmp_path)
+    assert "no log was kept, so there are no outcomes" in refusal("models", "calibration", tmp_path)
     (tmp_path / "log" / "journal.jsonl").touch()
     assert "no predictions to evaluate" in run(tmp_path)
 
 
 def test_rejects_a_folder_that_is_not_a_run(tmp_path: Path) -> None:
-    with pytest.raises(ArchiveError, match="not a valid book"):
-        run(tmp_path)
+    assert "not a valid book" in refusal("models", "calibration", tmp_path)
 
 
 def test_the_scorecard_is_split_on_request_and_counts_a_repeated_run_once(root: Path) -> None:

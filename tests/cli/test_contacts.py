@@ -37,10 +37,10 @@ def without_a_bucket(*args: str | Path) -> CommandResult:
 def test_no_command_opens_a_bucket_that_only_the_run_names(run: Path, tmp_path: Path) -> None:
     verdict = next(RunDir(run).events("journal", VerdictGiven))
     order = next(RunDir(run).events("orders", OrderRequested))
-    assert without_a_bucket("why", "verdict", verdict.id, "--run", run).code == 0
-    assert without_a_bucket("why", "order", order.id, "--run", run).code == 0
+    assert without_a_bucket("why", verdict.id, "--run", run).code == 0
+    assert without_a_bucket("why", order.id, "--run", run).code == 0
     assert without_a_bucket("sql", "select count(*) from order_filled", "--run", run).code == 0
-    assert without_a_bucket("dataset", "export", run, "--out", tmp_path / "data").code == 0
+    assert without_a_bucket("models", "dataset", run, "--out", tmp_path / "data").code == 0
     refused = without_a_bucket("audit", run)
     assert refused.code == 2
     assert refused.err.endswith(f"which is read only if you name it; add --archive {BUCKET}\n")

@@ -1,4 +1,4 @@
-"""`quorum dataset export`: its summary and its one-sentence errors."""
+"""`quorum models dataset`: its summary and its one-sentence errors."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.cli.commands import SESSION, quorum, refusal
 
 
 def test_export_reports_the_number_of_examples_per_file(tmp_path: Path) -> None:
-    result = quorum("dataset", "export", SESSION, "--out", tmp_path / "out", "--validation-share", "0.2")
+    result = quorum("models", "dataset", SESSION, "--out", tmp_path / "out", "--validation-share", "0.2")
     assert result.code == 0
     heads = [line.split()[0] for line in result.out.splitlines()]
     assert heads[0] == "file"
@@ -40,11 +40,11 @@ def test_export_reports_the_number_of_examples_per_file(tmp_path: Path) -> None:
 def test_rejects_a_bad_run_split_or_model_in_one_sentence(
     args: tuple[str | Path, ...], reason: str, tmp_path: Path
 ) -> None:
-    assert reason in refusal("dataset", "export", *args, "--out", tmp_path / "out")
+    assert reason in refusal("models", "dataset", *args, "--out", tmp_path / "out")
     assert not (tmp_path / "out").exists()
 
 
 def test_export_never_writes_to_a_nonempty_folder(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("mine")
-    assert "is not empty; choose another folder" in refusal("dataset", "export", SESSION, "--out", tmp_path)
+    assert "is not empty; choose another folder" in refusal("models", "dataset", SESSION, "--out", tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["mine"]

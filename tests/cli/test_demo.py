@@ -11,8 +11,8 @@ import typer
 from typer.testing import CliRunner, Result
 
 from examples import make_sample
+from quorum.cli.backtest import demo
 from quorum.cli.book.files import load_book
-from quorum.cli.replay import demo
 from quorum.schemas.errors import QuorumError
 
 EXAMPLES = Path(make_sample.__file__).parent

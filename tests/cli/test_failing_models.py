@@ -50,8 +50,8 @@ def run(command: str, folder: Path, server: Server, *options: str, **changes: An
         "strategy": {"rule": "none"},
     }
     (folder / "book.yaml").write_text(yaml.safe_dump(book | changes))
-    out = () if command == "record" else ("--out", str(folder / command))
-    return quorum(command, folder / "book.yaml", "--cassette", folder / "c", *out, *options)
+    out = () if command == "models record" else ("--out", str(folder / command))
+    return quorum(*command.split(), folder / "book.yaml", "--cassette", folder / "c", *out, *options)
 
 
 def kept(folder: Path, kind: type) -> list[Any]:
@@ -104,7 +104,7 @@ def test_a_sweep_says_that_the_fallback_may_have_decided(tmp_path: Path, server:
 
 def test_record_counts_failures_also_those_of_an_earlier_recording(tmp_path: Path, server: Server) -> None:
     server.plays([NO_VOTES["refused"]] * 3 + [WIRE.votes(GOOD)])
-    first, second = run("record", tmp_path, server), run("record", tmp_path, server)
+    first, second = run("models record", tmp_path, server), run("models record", tmp_path, server)
     assert first.out.startswith(f"{QUESTIONS - 3} questions answered and 3 failed by {QUESTIONS} calls")
     assert (first.code, second.code, len(server.requests)) == (1, 1, QUESTIONS)
     assert f"3 of {QUESTIONS} answers of model 'm' are no vote" in second.err
@@ -118,14 +118,14 @@ def test_a_sweep_does_not_rank_the_fallback_s_results(tmp_path: Path, server: Se
 
 def test_rate_limits_inside_http_200_are_asked_again_at_once(tmp_path: Path, server: Server) -> None:
     server.plays([made({"error": {"message": "Busy.", "code": 429}})] * 10 + [WIRE.votes(GOOD)])
-    assert run("record", tmp_path, server).code == 0
+    assert run("models record", tmp_path, server).code == 0
     assert (len(kept(tmp_path, VerdictGiven)), kept(tmp_path, VerdictFailed)) == (QUESTIONS, [])
 
 
 @pytest.mark.parametrize("failure", [WIRE.error(504), made("<html>Bad gateway</html>")], ids=["timeout", "proxy"])
 def test_a_failure_of_the_transport_is_asked_again_next_time(failure: Any, tmp_path: Path, server: Server) -> None:
     server.plays([failure, failure, WIRE.votes(GOOD)])
-    first, second = run("record", tmp_path, server), run("record", tmp_path, server)
+    first, second = run("models record", tmp_path, server), run("models record", tmp_path, server)
     assert (first.code, second.code, second.out[:20]) == (1, 0, "2 questions answered")
     assert (len(kept(tmp_path, VerdictGiven)), kept(tmp_path, VerdictFailed)) == (QUESTIONS, [])
 
@@ -133,5 +133,5 @@ def test_a_failure_of_the_transport_is_asked_again_next_time(failure: Any, tmp_p
 def test_hidden_thinking_counts_against_the_cap(tmp_path: Path, server: Server) -> None:
     usage = {"prompt_tokens": 500, "completion_tokens": 100, "total_tokens": 1500}
     server.plays([made({"choices": [{"message": {"content": GOOD}}], "usage": usage})])
-    assert run("record", tmp_path, server, budget={"per_run_usd": 0.1}).code == 1
+    assert run("models record", tmp_path, server, budget={"per_run_usd": 0.1}).code == 1
     assert [call.cost_usd for call in kept(tmp_path, ModelCallEnded)] == [Decimal("0.010625")] * 8

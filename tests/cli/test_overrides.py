@@ -70,7 +70,7 @@ def test_a_run_logs_its_overrides_and_ignores_later_ones(monkeypatch: pytest.Mon
     assert "QUORUM_RISK_ORDER_PCT sets risk.order_pct to 5" in quorum("replay", BOOK, "--out", run, "--no-report").err
     monkeypatch.setenv("QUORUM_RISK_ORDER_PCT", "1")
     assert quorum("audit", run).code == 0
-    assert quorum("whatif", run, "--set", "venue.taker_bps=1", "--out", other).code == 0
+    assert quorum("replay", run, "--set", "venue.taker_bps=1", "--out", other).code == 0
     assert load_book(run / "book.json").risk.order_pct == RunDir(other).book().risk.order_pct == 5
 
 

@@ -64,7 +64,9 @@ def test_an_impure_voter_is_asked_once_per_version_of_its_file_and_never_by_an_a
     bars(Path("archive"), 300)
     write_book()
     assert "add --cassette DIR" in refusal("replay", "book.yaml")
-    assert succeeds("record", "book.yaml", "--cassette", "c").startswith("20 questions answered by 20 calls for $0.0")
+    assert succeeds("models", "record", "book.yaml", "--cassette", "c").startswith(
+        "20 questions answered by 20 calls for $0.0"
+    )
     Path("ran").unlink()
     succeeds(*REPLAY)
     assert len({verdict.confidence for verdict in RunDir(Path("run")).events(JOURNAL, VerdictGiven)}) > 10

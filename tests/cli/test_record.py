@@ -1,4 +1,4 @@
-"""`quorum record`, and `--cassette` of `quorum replay` and `quorum sweep`: model calls, cost and exit codes."""
+"""`quorum models record`, and `--cassette` of `quorum replay` and `quorum sweep`: model calls, cost and exit codes."""
 
 from __future__ import annotations
 
@@ -46,12 +46,17 @@ def write_book(folder: Path, stub: StubModel, **changes: object) -> Path:
 
 
 def test_estimate_prints_the_cost_without_calling_a_model(tmp_path: Path, stub: StubModel) -> None:
-    result = quorum("record", write_book(tmp_path, stub), "--cassette", tmp_path / "c", "--estimate")
+    result = quorum("models", "record", write_book(tmp_path, stub), "--cassette", tmp_path / "c", "--estimate")
     assert (result.code, result.err) == (0, "")
     assert f" {QUESTIONS} " in result.out
     assert "$10 per day" in result.out
     boundless = quorum(
-        "record", write_book(tmp_path, stub, budget={"per_day_usd": None}), "--cassette", tmp_path / "c", "--estimate"
+        "models",
+        "record",
+        write_book(tmp_path, stub, budget={"per_day_usd": None}),
+        "--cassette",
+        tmp_path / "c",
+        "--estimate",
     )
     assert "spending is unlimited" in boundless.out
     assert not stub.calls
@@ -60,10 +65,10 @@ def test_estimate_prints_the_cost_without_calling_a_model(tmp_path: Path, stub: 
 
 def test_recorded_answers_are_replayed_without_model_calls(tmp_path: Path, stub: StubModel) -> None:
     book = write_book(tmp_path, stub)
-    result = quorum("record", book, "--cassette", tmp_path / "c")
+    result = quorum("models", "record", book, "--cassette", tmp_path / "c")
     assert result.code == 0, result
     assert result.out.startswith(f"{QUESTIONS} questions answered by {QUESTIONS} calls for $0.")
-    again = quorum("record", book, "--cassette", tmp_path / "c")
+    again = quorum("models", "record", book, "--cassette", tmp_path / "c")
     assert again.out.startswith("0 questions answered by 0 calls for $0.000000;")
     result = quorum("replay", book, "--cassette", tmp_path / "c", "--out", tmp_path / "run")
     assert (result.code, result.err) == (0, "")
@@ -84,7 +89,7 @@ def test_a_replay_over_budget_warns_and_completes(tmp_path: Path, stub: StubMode
     assert "questions to model 'one' have no answer: over budget (the call may cost $0." in result.err
     coverage = json.loads((tmp_path / "run" / "summary.json").read_text())["run"]["coverage"]["one"]
     assert coverage["over_budget"] == coverage["unanswered"] == QUESTIONS - coverage["asked"] > 0
-    recorded = quorum("record", book, "--cassette", tmp_path / "c")
+    recorded = quorum("models", "record", book, "--cassette", tmp_path / "c")
     assert recorded.code == 1
     assert "have no answer: over budget" in recorded.err
 
@@ -106,21 +111,21 @@ class TestRefusals:
 
     def test_rejects_recording_a_book_with_only_offline_voters(self, tmp_path: Path, stub: StubModel) -> None:
         book = write_book(tmp_path, stub, models={"one": {"kind": "trend"}})
-        assert "uses only offline voters" in refusal("record", book, "--cassette", tmp_path / "c")
+        assert "uses only offline voters" in refusal("models", "record", book, "--cassette", tmp_path / "c")
 
     def test_rejects_a_model_without_a_price(self, tmp_path: Path, stub: StubModel) -> None:
         book = write_book(tmp_path, stub, models={"one": {"kind": "openai", "model_id": "mine", "endpoint": stub.url}})
         for more in ((), ("--estimate",)):
-            error = refusal("record", book, "--cassette", tmp_path / "c", *more)
+            error = refusal("models", "record", book, "--cassette", tmp_path / "c", *more)
             assert "usd_per_million_prompt_tokens and usd_per_million_reply_tokens" in error
 
     def test_rejects_a_damaged_cassette_with_file_and_line(self, tmp_path: Path, stub: StubModel) -> None:
         book = write_book(tmp_path, stub)
-        quorum("record", book, "--cassette", tmp_path / "c")
+        quorum("models", "record", book, "--cassette", tmp_path / "c")
         (path,) = (tmp_path / "c").glob("*.cassette")
         path.write_bytes(path.read_bytes().replace(b"digest", b"DIGEST", 1))
-        for command in ("record", "replay"):
-            error = refusal(command, book, "--cassette", tmp_path / "c")
+        for command in (("models", "record"), ("replay",)):
+            error = refusal(*command, book, "--cassette", tmp_path / "c")
             assert f"{path}, line " in error
         assert stub.calls == QUESTIONS
 
@@ -137,7 +142,7 @@ def test_an_interrupted_recording_resumes_without_repeating_answered_questions(
     stub.delay_s = 0.05
     model = {"kind": "openai", "model_id": "gpt-4o-mini", "endpoint": stub.url, "max_concurrent": 2}
     book = write_book(tmp_path, stub, models={"one": model})
-    command = [sys.executable, "-m", "quorum.cli", "record", str(book), "--cassette", str(tmp_path / "c")]
+    command = [sys.executable, "-m", "quorum.cli", "models", "record", str(book), "--cassette", str(tmp_path / "c")]
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     while stub.calls < 6 and process.poll() is None:
         pass
@@ -150,7 +155,7 @@ def test_an_interrupted_recording_resumes_without_repeating_answered_questions(
         assert len(answered) == stub.calls
     assert 2 <= len(answered) < QUESTIONS
     asked = stub.calls
-    result = quorum("record", book, "--cassette", tmp_path / "c")
+    result = quorum("models", "record", book, "--cassette", tmp_path / "c")
     assert result.code == 0, result
     assert stub.calls - asked == QUESTIONS - len(answered)
     assert len(RecordedVerdicts.load(tmp_path / "c")) == QUESTIONS

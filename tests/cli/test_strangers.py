@@ -94,9 +94,9 @@ def run(tmp_path: Path) -> Path:
 
 OPENED = {
     "audit": ("audit", "RUN"),
-    "why": ("why", "verdict", "0", "--run", "RUN"),
+    "why": ("why", "0", "--run", "RUN"),
     "sql": ("sql", "select * from order_requested", "--run", "RUN"),
-    "dataset": ("dataset", "export", "RUN", "--out", "DATA"),
+    "dataset": ("models", "dataset", "RUN", "--out", "DATA"),
     "replay": ("replay", str(SESSION / "book.yaml"), "--verdicts", "RUN", "--out", "DATA"),
 }
 

@@ -110,8 +110,8 @@ def test_a_new_book_for_a_rule_adds_neither_votes_nor_stops() -> None:
 
 @pytest.mark.slow
 def test_a_new_file_passes_its_check_and_is_never_overwritten() -> None:
-    assert quorum("strategy", "new", "mine.py").code == 0
-    assert "already exists" in refusal("strategy", "new", "mine.py")
+    assert quorum("new", "mine.py").code == 0
+    assert "already exists" in refusal("new", "mine.py")
     checked = quorum("strategy", "check", "mine.py", "--events", "3000")
     assert checked.code == 0
     assert "yes, with the same results" in checked.out

@@ -1,4 +1,4 @@
-"""`quorum whatif` finds a run's inputs again, asks no model, and runs no code from the run's folder."""
+"""`quorum replay RUN` finds a run's inputs again, asks no model, and runs no code from the run's folder."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def forge(file: str, **fields: Any) -> None:
 
 
 def test_a_kept_what_if_can_be_compared_and_audited() -> None:
-    printed = succeeds("whatif", "run", "--with", "vader", "--without", "m", "--out", "kept")
+    printed = succeeds("replay", "run", "--with", "vader", "--without", "m", "--out", "kept")
     assert "vader: recorded answers cover 0 % of 20 questions; 20 computed, 0 unanswered" in printed
     assert "First difference: VerdictRequested at" in printed
     assert printed.startswith(succeeds("compare", "run", "kept"))
@@ -42,7 +42,7 @@ def test_a_kept_what_if_can_be_compared_and_audited() -> None:
 
 def test_percentages_differ_by_points() -> None:
     succeeds("replay", str(EXAMPLES / "btc.yaml"), "--to", "2024-01-02", "--out", "btc", "--no-report")
-    printed = succeeds("whatif", "btc", "--set", "venue.taker_bps=50")
+    printed = succeeds("replay", "btc", "--set", "venue.taker_bps=50")
     assert next(line for line in printed.splitlines() if "Total return" in line).split()[-1] == "points"
 
 
@@ -51,32 +51,32 @@ def test_an_outside_model_answers_only_from_the_record(log: str) -> None:
     write_book()
     succeeds(*REPLAY, "--log", log)
     Path("ran").unlink()
-    same = json.loads(succeeds("whatif", "run", "--json"))
+    same = json.loads(succeeds("replay", "run", "--json"))
     assert (same["comparison"]["first"], same["answers"][0]["recorded_pct"]) == (None, 100)
-    assert "B: m has no answer to " in succeeds("whatif", "run", "--set", "analysts.every_min=5")
+    assert "B: m has no answer to " in succeeds("replay", "run", "--set", "analysts.every_min=5")
     assert not Path("ran").exists()
 
 
 def test_a_hosted_model_in_a_forged_book_is_not_called() -> None:
     forge("book.json", models={"m": {"kind": "openai", "model_id": "x", "endpoint": "http://127.0.0.1:1/v1"}})
-    assert "cover 0 % of 20 questions; 0 computed, 20 unanswered" in succeeds("whatif", "run")
+    assert "cover 0 % of 20 questions; 0 computed, 20 unanswered" in succeeds("replay", "run")
     assert not list(Path().glob("c/*"))
 
 
 def test_a_runs_own_rule_runs_only_if_it_is_named_or_trusted() -> None:
     Path("always.py").write_text(RULE)
-    assert "First difference: PositionWanted" in succeeds("whatif", "run", "--rule", "always.py", "--out", "own")
-    assert "quorum strategy trust" in refusal("whatif", "own")
-    succeeds("whatif", "own", "--rule", "ema_cross")
+    assert "First difference: PositionWanted" in succeeds("replay", "run", "--rule", "always.py", "--out", "own")
+    assert "quorum strategy trust" in refusal("replay", "own")
+    succeeds("replay", "own", "--rule", "ema_cross")
     succeeds("strategy", "trust", "always.py")
-    assert "No difference" in succeeds("whatif", "own")
+    assert "No difference" in succeeds("replay", "own")
 
 
 @pytest.mark.parametrize(("section", "setting"), [("strategy", "rule"), ("risk", "code")])
 def test_code_under_the_name_of_a_library_rule_is_not_run(section: str, setting: str) -> None:
     code = msgspec.structs.replace(Code.of("pairs.py", "open('ran', 'w')"), files=())
     forge("book.json", **{section: {setting: code}})
-    assert "is not trusted" in refusal("whatif", "run")
+    assert "is not trusted" in refusal("replay", "run")
     assert not Path("ran").exists()
 
 
@@ -85,11 +85,11 @@ def test_the_archive_is_recognized_by_its_contents(monkeypatch: pytest.MonkeyPat
     Path("run").rename("elsewhere/run")
     with monkeypatch.context() as inner:
         inner.chdir("elsewhere")
-        assert "No difference" in succeeds("whatif", "run")
+        assert "No difference" in succeeds("replay", "run")
     Path("archive").rename("moved")
-    assert "has changed since the run" in refusal("whatif", "elsewhere/run")
-    assert "No difference" in succeeds("whatif", "elsewhere/run", "--archive", "moved")
-    assert "The periods differ" in succeeds("whatif", "elsewhere/run", "--archive", "elsewhere/archive")
+    assert "has changed since the run" in refusal("replay", "elsewhere/run")
+    assert "No difference" in succeeds("replay", "elsewhere/run", "--archive", "moved")
+    assert "The periods differ" in succeeds("replay", "elsewhere/run", "--archive", "elsewhere/archive")
 
 
 @pytest.mark.parametrize(
@@ -98,19 +98,19 @@ def test_the_archive_is_recognized_by_its_contents(monkeypatch: pytest.MonkeyPat
 def test_a_forged_archive_is_neither_contacted_nor_quoted(archive: str, expected: str) -> None:
     Path("a.csv").write_text("secret\n")
     forge("replay.json", archive=archive)
-    assert expected in refusal("whatif", "run")
+    assert expected in refusal("replay", "run")
 
 
 @pytest.mark.parametrize("place", ["s3://evil/x", "book.yaml"])
 def test_forged_recordings_are_not_opened(place: str) -> None:
     succeeds(*REPLAY, "--log", "decisions")
     forge("replay.json", verdicts=place, cassette=place)
-    assert "No difference" in succeeds("whatif", "run")
+    assert "No difference" in succeeds("replay", "run")
 
 
 def test_mistakes_get_one_sentence() -> None:
     for arguments, expected in {
-        "--set risk.order_pct": "write SETTING=VALUE",
+        "--set risk.order_pct": "write PATH=VALUE",
         "--set risk.order_pc=1": "did you mean risk.order_pct?",
         "--set risk.order_pct=nan": "risk.order_pct",
         "--without x": "the choices are: m",
@@ -119,16 +119,16 @@ def test_mistakes_get_one_sentence() -> None:
         "--rule ema_trend --set strategy.with.x=1": "ema_trend.py",
         "--out run": "would replace",
     }.items():
-        assert expected in refusal("whatif", "run", *arguments.split())
+        assert expected in refusal("replay", "run", *arguments.split())
     forge("summary.json", interrupted=True)
-    assert "was interrupted" in refusal("whatif", "run")
+    assert "was interrupted" in refusal("replay", "run")
     Path("run/replay.json").unlink()
-    assert "live session" in refusal("whatif", "run")
+    assert "live session" in refusal("replay", "run")
 
 
 def test_a_smaller_size_shows_the_first_difference_and_what_it_led_to() -> None:
     succeeds("replay", str(EXAMPLES / "btc.yaml"), "--to", "2024-01-03", "--out", "btc", "--no-report")
-    printed = succeeds("whatif", "btc", "--set", "risk.order_pct=5")
+    printed = succeeds("replay", "btc", "--set", "risk.order_pct=5")
     assert "First difference: TradeApproved" in printed
     assert "led to: OrderRequested" in printed
 
@@ -136,11 +136,11 @@ def test_a_smaller_size_shows_the_first_difference_and_what_it_led_to() -> None:
 def test_exits_memory_lessons_sizing_and_actions_can_be_turned_on_and_off() -> None:
     on = ["exits.max_hold_min=5", "rag.min_similar_trades=4", "lessons.learn=true", "risk.sizing=kelly"]
     on += ["breakers.max_drawdown_pct=9", "breakers.actions.drawdown=close"]
-    succeeds("whatif", "run", *(f"--set={each}" for each in on), "--out", "on")
+    succeeds("replay", "run", *(f"--set={each}" for each in on), "--out", "on")
     book = Finished.read(Path("on")).book
     assert (book.exits.max_hold_min, book.lessons.learn, book.risk.sizing) == (5, True, "kelly")
     assert (book.rag, book.breakers.action("drawdown")) == (RagSettings(min_similar_trades=4), "close")
-    succeeds("whatif", "on", "--set=rag=false", "--set=breakers.actions.drawdown=null", "--out", "off")
+    succeeds("replay", "on", "--set=rag=false", "--set=breakers.actions.drawdown=null", "--out", "off")
     book = Finished.read(Path("off")).book
     assert (book.rag, book.breakers.actions) == (None, {})
-    assert "neither true nor false" in refusal("whatif", "run", "--set=rag=off")
+    assert "neither true nor false" in refusal("replay", "run", "--set=rag=off")

@@ -110,7 +110,7 @@ def test_why_verdict_shows_prompt_calls_citations_and_outcome(run: Path) -> None
     verdict = shown_texts(run)
     request = request_of(run, verdict)
     write(run / "log" / "model-calls.jsonl", calls_of(request, digests(request)))
-    result = quorum("why", "verdict", verdict.id[:12], "--run", run, "--archive", SESSION / "archive")
+    result = quorum("why", verdict.id[:12], "--run", run, "--archive", SESSION / "archive")
     assert (result.code, result.err) == (0, "")
     rendered = render(request)
     for line in (rendered.system + "\n" + rendered.user).split("\n"):
@@ -136,7 +136,7 @@ def test_why_verdict_shows_prompt_calls_citations_and_outcome(run: Path) -> None
 
 def test_json_prints_prompt_verdict_and_outcome_as_one_object(run: Path) -> None:
     verdict = shown_texts(run)
-    printed = json.loads(quorum("why", "verdict", verdict.id, "--run", run, "--json").out)
+    printed = json.loads(quorum("why", verdict.id, "--run", run, "--json").out)
     rendered = render(request_of(run, verdict))
     assert (printed["system"], printed["user"]) == rendered
     assert printed["verdict"]["id"] == verdict.id
@@ -148,7 +148,7 @@ def test_a_call_that_sent_a_different_prompt_is_reported_with_exit_code_1(run: P
     request = request_of(run, verdict)
     calls = calls_of(request, (digests(request)[0], "0" * 64))
     write(run / "log" / "model-calls.jsonl", calls)
-    result = quorum("why", "verdict", verdict.id, "--run", run)
+    result = quorum("why", verdict.id, "--run", run)
     assert result.code == 1
     assert f"call {calls[2].id}: the text sent to the model differs from the prompt as rendered now" in result.err
     assert "IS NOT the prompt above" in result.out
@@ -162,7 +162,7 @@ def test_a_tampered_question_is_reported_with_exit_code_1(run: Path) -> None:
     changed = msgspec.structs.replace(request, prompt=(*request.prompt[:-1], msgspec.structs.replace(text, text="No.")))
     path = run / "log" / "verdict-requests.jsonl"
     path.write_bytes(path.read_bytes().replace(encode(request), encode(changed)))
-    result = quorum("why", "verdict", verdict.id, "--run", run)
+    result = quorum("why", verdict.id, "--run", run)
     assert result.code == 1
     assert "its question does not match the recorded digest" in result.err
 
@@ -178,7 +178,7 @@ def test_calls_behind_a_recorded_answer_are_found_in_the_cassette(repeats: str, 
         for event in calls_of(msgspec.structs.replace(request, id="first-request"), digests(request)):
             writer.append(event)
         writer.append(msgspec.structs.replace(original, id="recorded", cause="first-request", repeats=""))
-    out = quorum("why", "verdict", verdict.id, "--run", run, "--cassette", tmp_path / "cassette").out
+    out = quorum("why", verdict.id, "--run", run, "--cassette", tmp_path / "cassette").out
     assert ("repeats the recorded verdict recorded, without a call" in out) == bool(repeats)
     assert out.count("is the prompt above") == 2
     assert out.count("tokens 812 in") == 2
@@ -186,7 +186,7 @@ def test_calls_behind_a_recorded_answer_are_found_in_the_cassette(repeats: str, 
 
 def test_a_verdict_of_an_offline_voter_shows_no_calls(run: Path) -> None:
     verdict = shown_texts(run)
-    assert "none: an offline voter" in quorum("why", "verdict", verdict.id, "--run", run).out
+    assert "none: an offline voter" in quorum("why", verdict.id, "--run", run).out
 
 
 def test_a_lake_explains_a_verdict_the_same_way_as_the_run(run: Path, tmp_path: Path) -> None:
@@ -210,7 +210,7 @@ def test_a_lake_explains_a_verdict_the_same_way_as_the_run(run: Path, tmp_path: 
         *calls_of(request, digests(request)),
     ]
     write_lake(tmp_path / "lake", events)
-    args = ("why", "verdict", verdict.id, "--json")
+    args = ("why", verdict.id, "--json")
     places = (("--run", run, "--archive", SESSION / "archive"), ("--lake", tmp_path / "lake"))
     printed = [json.loads(quorum(*args, *place).out) for place in places]
     assert printed[0]["calls"]
@@ -219,11 +219,11 @@ def test_a_lake_explains_a_verdict_the_same_way_as_the_run(run: Path, tmp_path: 
 
 def test_why_order_shows_proposal_approval_and_fill(run: Path) -> None:
     order = next(order for order in RunDir(run).events("orders", OrderRequested) if order.role == "entry")
-    result = quorum("why", "order", order.id[:14], "--run", run)
+    result = quorum("why", order.id[:14], "--run", run)
     assert result.code == 0
     for words in (f"order {order.id}\n", "proposal ", "approval ", "OrderFilled "):
         assert words in result.out, words
-    assert json.loads(quorum("why", "order", order.id, "--run", run, "--json").out)["order"]["id"] == order.id
+    assert json.loads(quorum("why", order.id, "--run", run, "--json").out)["order"]["id"] == order.id
 
 
 def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
@@ -231,7 +231,7 @@ def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
     fake.price("A@x", START, 100.0)
     vote = fake.question("A@x", START, [("BUY", 0.8, "up\x1b[2J"), ("BUY", 0.6, "so"), ("", 0.0, "")], [])
     order = fake.order("A@x", START, "buy", "1", consensus=vote.id)
-    out = quorum("why", "order", order.id, "--run", fake.write()).out
+    out = quorum("why", order.id, "--run", fake.write()).out
     assert "prompt v1\n" in out
     assert "  BUY by 2 of 3, confidence 0.7\n  vader: BUY 0.8\n  textblob: BUY 0.6\n  trend: none (timeout)\n" in out
     assert "  up\\x1b[2J\n" in out
@@ -240,12 +240,12 @@ def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("args", "reason"),
     [
-        (("verdict", "abc"), "choose where to search: set --run, --lake or --live"),
-        (("verdict", "zzz", "--run", SESSION), "contains no verdict whose id begins with 'zzz'"),
-        (("verdict", "", "--run", SESSION), "verdict ids begin with '': "),
-        (("verdict", "a", "--run", "nowhere"), "nowhere: is not the folder of a run"),
-        (("verdict", "a", "--run", SESSION, "--cassette", SESSION), "not a cassette: it has no *.cassette file"),
-        (("order", "zzz", "--run", SESSION), "contains no order whose id begins with 'zzz'"),
+        (("abc1",), "exactly one of --run, --lake and --live"),
+        (("zzz", "--run", SESSION), "contains no order or verdict whose id begins with 'zzz'"),
+        (("", "--run", SESSION), "verdict ids begin with '': "),
+        (("a", "--run", "nowhere"), "nowhere: is not the folder of a run"),
+        (("a", "--run", SESSION, "--cassette", SESSION), "not a cassette: it has no *.cassette file"),
+        (("a", "--run", SESSION, "--at", "2024-01-01"), "--at does not apply to an id"),
     ],
 )
 def test_rejects_a_bad_id_or_source_in_one_sentence(args: tuple[str | Path, ...], reason: str) -> None:

@@ -55,7 +55,7 @@ def test_too_few_examples_are_refused() -> None:
 
 def test_the_rule_trades_each_period_as_if_later_data_did_not_exist(tmp_path: Path) -> None:
     out = tmp_path / "boost"
-    train = ("train", "boost", EXAMPLES / "btc.yaml", "--out", out, "--to", "2024-01-04", "--folds", "2")
+    train = ("models", "train", "boost", EXAMPLES / "btc.yaml", "--out", out, "--to", "2024-01-04", "--folds", "2")
     assert quorum(*train).code == 0
     card, saved = read_card(out), json.loads((out / "boost.json").read_text())
     assert card.metrics["direction"].count > 2_000
@@ -77,4 +77,4 @@ def test_the_rule_trades_each_period_as_if_later_data_did_not_exist(tmp_path: Pa
     assert quorum(*train).code == 0
     assert (out / "boost.py").read_text() == edited
     assert "mine" in (out / "boost.json").read_text()
-    assert "only a GGUF file can vote" in refusal("model", "register", out)
+    assert "only a GGUF file can vote" in refusal("models", "register", out)

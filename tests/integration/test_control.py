@@ -255,8 +255,8 @@ def test_limits_change_with_who_and_why_and_why_not_reads_the_live_book(kafka: K
         lowered = patiently("control", "limits", "btc", "order_pct=1", "--reason", "thin", "--operator", "ann")
         assert "at most" in patiently("control", "limits", "btc", "order_pct=999", "--reason", "greed").err
         patiently("control", "pause", "btc", "--reason", "lunch", "--operator", "ann")
-        assert "paused by ann: lunch" in quorum("why", "not", "btc").out
-        assert "live books: btc" in quorum("why", "not", "eth").err
+        assert "paused by ann: lunch" in quorum("why", "btc").out
+        assert "live books: btc" in quorum("why", "eth").err
     event = entry(kafka, reported_seq(lowered))
     assert isinstance(event, RulesChanged)
     assert (event.operator, event.reason, event.changes) == ("ann", "thin", {"order_pct": 1.0})

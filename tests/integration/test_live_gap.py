@@ -80,7 +80,7 @@ def test_each_planted_effect_shows_in_its_own_part(kafka: Kafka, tmp_path: Path)
         session.close()
     export(kafka, "btc", run)
     reference = archive(tmp_path / "archive", trades=ticks)
-    sys.stdout.write(quorum("gap", run, "--archive", reference).out)
+    sys.stdout.write(quorum("compare", run, "--archive", reference).out)
 
     gap = split_gap(run, reference)
     steps = {step.name: step for part in gap.parts.values() for step in part.steps if step.orders}

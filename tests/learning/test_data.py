@@ -25,7 +25,7 @@ from tests.learning.examples import example
 RUN = RunDir(SESSION)
 REQUESTS = {request.id: request for request in RUN.events("verdict-requests", VerdictRequested)}
 HORIZON_NS = 15 * NS_PER_MIN
-DATA = ("train", "data", SESSION, "--horizon-min", "15")
+DATA = ("models", "train", "data", SESSION, "--horizon-min", "15")
 SPLIT = ("--validation-from", "2024-01-01T02:00", "--test-from", "2024-01-01T03:00")
 
 
@@ -112,8 +112,8 @@ def test_the_same_inputs_give_the_same_bytes_and_a_changed_file_is_refused(tmp_p
 @pytest.mark.parametrize(
     ("args", "reason"),
     [
-        (DATA[:2], "nothing to learn from"),
-        ((*DATA[:2], "nowhere"), "nowhere: is not a run with a full log"),
+        (DATA[:3], "nothing to learn from"),
+        ((*DATA[:3], "nowhere"), "nowhere: is not a run with a full log"),
         ((*DATA, "--teacher", "gpt"), "did not ask 'gpt', only "),
         ((*DATA, *SPLIT[:2]), "set both"),
         ((*DATA, *SPLIT[:3], "2030-01-01"), "is left for the test split"),

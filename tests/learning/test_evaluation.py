@@ -109,11 +109,13 @@ def test_scores_that_look_ahead_stay_off_the_card(
     file.write_bytes(b"GGUF")
     made = {"base": "b", "software": training_software(), "seed": 0, "settings": {}}
     write_card(tmp_path, Card(file=file.name, sha256=file_sha256(file), data_sha256=digest, data_until=until, **made))  # type: ignore[arg-type]
-    assert "was not written by `quorum train lora`" in refusal("train", "evaluate", tmp_path, "--data", data)
-    assert "is not KIND=N" in refusal("train", "evaluate", tmp_path, "--data", data, "--take", "outcome=-1")
+    assert "was not written by `quorum models train lora`" in refusal(
+        "models", "train", "evaluate", tmp_path, "--data", data
+    )
+    assert "is not KIND=N" in refusal("models", "train", "evaluate", tmp_path, "--data", data, "--take", "outcome=-1")
     served = SimpleNamespace(read=lambda _: Reading({}, is_valid=False, prompt_tokens=1), forced=lambda _: CHANCES)
     monkeypatch.setattr(evaluate, "_served", lambda _: served)
-    result = quorum("train", "evaluate", tmp_path, "--data", data)
+    result = quorum("models", "train", "evaluate", tmp_path, "--data", data)
     assert (result.code, "0.250 [" in result.out, "look ahead" not in result.out) == (0, True, is_honest), result
     metrics = read_card(tmp_path).metrics
     assert (metrics["serving.valid"].value, "outcome.accuracy" in metrics) == (0, is_honest)

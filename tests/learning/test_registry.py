@@ -42,7 +42,7 @@ def trained(folder: str, weights: bytes = b"GGUF one") -> Path:
 
 
 def registered(folder: Path) -> str:
-    result = quorum("model", "register", folder, "--name", "smol")
+    result = quorum("models", "register", folder, "--name", "smol")
     assert result.code == 0, result
     return result.out.strip()
 
@@ -54,8 +54,8 @@ def test_a_version_outlives_its_training_folder_and_is_never_replaced() -> None:
     second = registered(trained("b", b"GGUF two"))
     (folder / "model.gguf").write_bytes(b"GGUF three")
 
-    assert sorted(line.split()[0] for line in quorum("model", "list").out.splitlines()) == sorted([first, second])
-    shown = " ".join(quorum("model", "show", first).out.split())
+    assert sorted(line.split()[0] for line in quorum("models", "list").out.splitlines()) == sorted([first, second])
+    shown = " ".join(quorum("models", "list", first).out.split())
     assert "seed 7" in shown
     assert "macro_f1 0.7 (0.65 to 0.75) in 300 cases" in shown
 
@@ -64,39 +64,39 @@ def test_a_changed_version_is_refused_even_with_a_matching_card() -> None:
     name = registered(trained("a"))
     other = trained("b", b"GGUF two")
     (other / "model.gguf").replace(Path("registry", name, "model.gguf"))
-    assert "has changed since it was trained" in refusal("model", "show", name)
+    assert "has changed since it was trained" in refusal("models", "list", name)
     (other / "card.json").replace(Path("registry", name, "card.json"))
-    assert "card.json: has changed" in refusal("model", "show", name)
+    assert "card.json: has changed" in refusal("models", "list", name)
 
 
 def test_a_changed_metric_is_refused() -> None:
     folder = Path("registry", registered(trained("a")))
     write_card(folder, replace(read_card(folder), metrics={"macro_f1": Metric(0.9, 0.85, 0.95, 300)}))
-    assert "card.json: has changed" in refusal("model", "show", folder.name)
+    assert "card.json: has changed" in refusal("models", "list", folder.name)
 
 
 def test_only_an_evaluated_model_with_a_plain_name_is_registered() -> None:
     folder = trained("a")
-    assert "cannot name a model" in refusal("model", "register", folder, "--name", "../up")
+    assert "cannot name a model" in refusal("models", "register", folder, "--name", "../up")
     write_card(folder, replace(read_card(folder), metrics={"concept.perplexity": Metric(2.0, 1.0, 3.0, 40)}))
-    assert "has not been evaluated" in refusal("model", "register", folder)
-    assert "it has none" in refusal("model", "show", "smol-12345678")
+    assert "has not been evaluated" in refusal("models", "register", folder)
+    assert "it has none" in refusal("models", "list", "smol-12345678")
 
 
 def test_accepting_adds_a_candidate_and_changes_nothing_else() -> None:
     path, text = Path("btc.yaml"), (EXAMPLES / "btc.yaml").read_text()
     path.write_text(text)
     before, name = load_book(path), registered(trained("a"))
-    assert "is not in `analysts.models`" in refusal("model", "accept", name, path, "--replaces", "nobody")
+    assert "is not in `analysts.models`" in refusal("models", "accept", name, path, "--replaces", "nobody")
     assert path.read_text() == text
 
-    assert quorum("model", "accept", name, path, "--replaces", "vader").code == 0
+    assert quorum("models", "accept", name, path, "--replaces", "vader").code == 0
     after = load_book(path)
     assert after.rollout.candidates == (Candidate(model=name, replaces="vader"),)
     assert str(after.models[name].weights) == f"model.gguf ({read_card(Path('a')).sha256[:8]})"
     assert replace(after, rollout=before.rollout, models=before.models) == before
     assert path.read_text().count("#") == text.count("#")
-    assert "already" in refusal("model", "accept", name, path, "--replaces", "vader")
+    assert "already" in refusal("models", "accept", name, path, "--replaces", "vader")
 
     (trained("b", b"GGUF two") / "model.gguf").replace(Path("registry", name, "model.gguf"))
     assert "has another digest" in refusal("replay", path, "--out", "run")
@@ -115,15 +115,15 @@ def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:
         """
     )
     assert quorum("replay", "book.yaml", "--out", "run", "--to", "2024-01-03").code == 0
-    [status] = json.loads(quorum("model", "status", "./run", "--json").out)
+    [status] = json.loads(quorum("models", "status", "./run", "--json").out)
     assert (status["stage"], status["incumbent"]) == ("shadow", "old")
     assert 10 < status["standing"]["outcomes"] <= 48
-    assert "It cannot be promoted: it has" in quorum("model", "status", "./run").out
+    assert "It cannot be promoted: it has" in quorum("models", "status", "./run").out
     assert "new is asked, but has no vote" in Path("run/report.html").read_text()
     assert quorum("audit", "run").code == 0
-    assert "voters change during a rollout" in refusal("ledger", "run")
-    assert quorum("whatif", "run", "--without", "new", "--out", "alone").code == 0
-    assert "has no candidates" in refusal("model", "status", "./alone")
+    assert "voters change during a rollout" in refusal("explain", "run", "--voters")
+    assert quorum("replay", "run", "--without", "new", "--out", "alone").code == 0
+    assert "has no candidates" in refusal("models", "status", "./alone")
 
 
 def test_a_card_has_the_settings_to_train_again() -> None:

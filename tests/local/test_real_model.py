@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.cli.book.files import load_book
-from quorum.cli.book.models import question_of
+from quorum.cli.models.configured import question_of
 from quorum.connectors.voters import Failure
 from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir

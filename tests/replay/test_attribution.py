@@ -122,12 +122,12 @@ def test_every_table_of_a_replay_adds_up(remembers: bool, tmp_path: Path) -> Non
         archive=EXAMPLES / "archive", out=tmp_path, end_ns=19_725 * NS_PER_DAY, log="decisions" if remembers else "full"
     )
     summary = Run(book, settings).run(lambda _: None)
-    found = json.loads(quorum("attribution", tmp_path, "--json").out)
+    found = json.loads(quorum("explain", tmp_path, "--json").out)["profit"]
     for parts in found["by"].values():
         assert float(sum(Decimal(part["pnl"]) for part in parts)) == round(summary.end_equity - 100_000, 2)
         assert parts[-1]["name"] != "unexplained"
     assert {"calm", "trending"} <= {part["name"] for part in found["by"]["regime"]}
     assert (found["by"]["model"][0]["name"] == "not logged") == remembers
     assert len(api.Run(tmp_path).attribution) == sum(map(len, found["by"].values()))
-    assert "Holding time" in quorum("attribution", tmp_path, "--by", "holding").out
-    assert "the choices are: source" in refusal("attribution", tmp_path, "--by", "moon")
+    assert "Holding time" in quorum("explain", tmp_path, "--by", "holding").out
+    assert "the choices are: source" in refusal("explain", tmp_path, "--by", "moon")

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from benchmarks.stubmodel import StubModel, stub_model
-from quorum.cli.replay import why_not
-from quorum.cli.replay.why_text import order_lines
+from quorum.cli.backtest import why_not
+from quorum.cli.backtest.why_text import order_lines
 from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ask
@@ -56,7 +56,7 @@ def test_cutting_off_the_future_changes_nothing_that_was_recalled(tmp_path: Path
         replay(rules, tmp_path, "cut", cassette=None, end_ns=last.observed_at + 1)
         assert list(RunDir(tmp_path / "cut").events("risk-decisions", TradesRecalled)) == whole[: whole.index(last) + 1]
     audit(tmp_path / "whole")
-    refusals = "\n".join(why_not.lines(why_not.answer(str(tmp_path / "whole"), None, None, None, each=False)))
+    refusals = "\n".join(why_not.lines(why_not.answer(str(tmp_path / "whole"), None, None, None, None, each=False)))
     assert "rag.min_weighted_win_rate is 0.1" in refusals
     assert refusals.count("similarity") >= 3
     *_, entry = (order for order in run.events("orders", OrderRequested) if order.role == "entry")

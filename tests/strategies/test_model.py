@@ -12,8 +12,8 @@ import pytest
 from quorum import features
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
+from quorum.cli.backtest.sweep import TABLE
 from quorum.cli.book.files import load_book
-from quorum.cli.replay.sweep import TABLE
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

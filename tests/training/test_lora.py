@@ -111,8 +111,10 @@ def stop_at(step: int) -> Callable[[Progress], None]:
 
 
 def test_training_beats_the_untrained_model(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
-    assert quorum("train", "lora", "--base", base, "--data", data, "--out", tmp_path, "--epochs", "0").code == 0
-    result = quorum("train", "evaluate", model, "--data", data, "--beside", tmp_path, "--json")
+    assert (
+        quorum("models", "train", "lora", "--base", base, "--data", data, "--out", tmp_path, "--epochs", "0").code == 0
+    )
+    result = quorum("models", "train", "evaluate", model, "--data", data, "--beside", tmp_path, "--json")
     tables = json.loads(result.out)["tables"]
     assert tables["headline"][str(tmp_path)]["lead"]["low"] > 0.2
     assert tables["serving"][str(tmp_path)]["valid"]["value"] < 0.5
@@ -161,9 +163,11 @@ def test_lower_layers_can_be_dropped_or_frozen(base: Path, data: Path, tmp_path:
 @pytest.mark.parametrize(("precision", "most"), [("F16", 0.005), ("Q8_0", 0.05), ("Q5_K_M", 0.2), ("Q4_K_M", 0.3)])
 def test_what_is_served_is_what_was_trained(model: Path, tmp_path: Path, precision: str, most: float) -> None:
     if "_K_" in precision and not shutil.which("llama-quantize"):
-        assert "install llama.cpp" in refusal("train", "quantize", model, "--to", precision, "--out", tmp_path)
+        assert "install llama.cpp" in refusal(
+            "models", "train", "quantize", model, "--to", precision, "--out", tmp_path
+        )
         pytest.skip("llama-quantize is not on the PATH")
-    assert quorum("train", "quantize", model, "--to", precision, "--out", tmp_path).code == 0
+    assert quorum("models", "train", "quantize", model, "--to", precision, "--out", tmp_path).code == 0
     assert read_card(tmp_path).metrics == {}
     assert read_weights(tmp_path / "model.gguf").trained == read_weights(model / "model.gguf").trained
     voter, tokenizer = served(tmp_path), transformers.AutoTokenizer.from_pretrained(model / "merged")
@@ -199,7 +203,7 @@ def test_the_model_votes_in_a_replay_that_warns_of_its_training_period(model: Pa
 
 
 def test_mistakes_get_one_sentence(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
-    command = ("train", "lora", "--base", base, "--data", data, "--out")
+    command = ("models", "train", "lora", "--base", base, "--data", data, "--out")
     assert "contains a finished model" in refusal(*command, model)
     assert "is not empty" in refusal(*command, data)
     assert "take more" in refusal(*command, tmp_path, "--take", "headline=0", "--take", "concept=0")
@@ -210,16 +214,18 @@ def test_mistakes_get_one_sentence(base: Path, data: Path, model: Path, tmp_path
 
 def test_retraining_proposes_a_model_only_if_the_world_has_changed(data: Path, model: Path, tmp_path: Path) -> None:
     registry = ("--registry", tmp_path / "registry")
-    assert quorum("train", "evaluate", model, "--data", data).code == 0
-    old = quorum("model", "register", model, "--name", "tiny", *registry).out.strip()
-    assert "was trained on these" in refusal("model", "retrain", old, "--data", data, "--out", tmp_path, *registry)
+    assert quorum("models", "train", "evaluate", model, "--data", data).code == 0
+    old = quorum("models", "register", model, "--name", "tiny", *registry).out.strip()
+    assert "was trained on these" in refusal(
+        "models", "train", "lora", "--from", old, "--data", data, "--out", tmp_path, *registry
+    )
 
     def retrain(shift: int) -> CommandResult:
         splits = [made_up(count, 7 + count, shift) for count in (319, 30, 31)]
         manifest = Manifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
         write_examples(tmp_path / f"data-{shift}", dict(zip(SPLITS, splits, strict=True)), manifest)
         folders = "--data", tmp_path / f"data-{shift}", "--out", tmp_path / f"model-{shift}"
-        return quorum("model", "retrain", old, *folders, "--threads", "1", *registry)
+        return quorum("models", "train", "lora", "--from", old, *folders, "--threads", "1", *registry)
 
     same = retrain(0)
     assert (same.code, same.out.splitlines()[-1]) == (
@@ -227,6 +233,6 @@ def test_retraining_proposes_a_model_only_if_the_world_has_changed(data: Path, m
         f"No proposal: the new model is ahead in nothing. {old} stays.",
     )
     proposal = retrain(1).out.splitlines()[-1].split()
-    assert proposal[:3] == ["quorum", "model", "accept"]
-    assert [line.split()[0] for line in quorum("model", "list", *registry).out.splitlines()] == [old, proposal[3]]
+    assert proposal[:3] == ["quorum", "models", "accept"]
+    assert [line.split()[0] for line in quorum("models", "list", *registry).out.splitlines()] == [old, proposal[3]]
     assert read_card(tmp_path / "model-1").settings == read_card(model).settings

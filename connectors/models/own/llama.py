@@ -1,7 +1,7 @@
 """A voter of kind `local`: a language model in a GGUF file, run by llama.cpp.
 
-A chat model reads the whole question and is constrained to the answer's schema. A model from `quorum train` is asked in
-the short form that it was trained on.
+A chat model reads the whole question and is constrained to the answer's schema. A model from `quorum models train` is
+asked in the short form that it was trained on.
 """
 
 from __future__ import annotations

@@ -93,8 +93,8 @@ def _notes(by: Mapping[str, Sequence[Part]]) -> Iterator[str]:
     )
     if names["model"] - {NO_VOTE, NOT_LOGGED}:
         yield (
-            "Models share the entries that they voted for before the quorum was complete. `quorum ledger RUN` shows"
-            " what each one added, including exits and the trades that it prevented."
+            "Models share the entries that they voted for before the quorum was complete."
+            " `quorum explain RUN --voters` shows what each added, including exits and the trades that it prevented."
         )
     if NOT_LOGGED in names["model"]:
         yield "Votes are logged only with --log full."

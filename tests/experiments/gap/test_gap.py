@@ -157,7 +157,7 @@ def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> No
     run.run(lambda _: None)
     assert run.engine
     assert run.engine.desk.portfolio.equity() - book.cash == gap.backtest != 0
-    assert "not a live session" in refusal("gap", tmp_path / "run")
+    assert "not a live session" in refusal("compare", tmp_path / "run")
 
 
 def test_all_effects_together_leave_nothing_for_the_last_step(tmp_path: Path) -> None:
@@ -169,10 +169,10 @@ def test_all_effects_together_leave_nothing_for_the_last_step(tmp_path: Path) ->
     notional = sum(fill.price * fill.quantity for fill in RunDir(run).events("journal", OrderFilled))
     assert float(gap.parts["fees"].amount / notional) == pytest.approx(-15e-4, rel=0.1)
 
-    printed = json.loads(quorum("gap", run, "--archive", ARCHIVE, "--json", "--html", page).out)
+    printed = json.loads(quorum("compare", run, "--archive", ARCHIVE, "--json", "--html", page).out)
     assert sum(Decimal(part["amount"]) for part in printed["parts"].values()) == gap.gap
     assert "Fill prices: " in page.read_text()
-    assert "data          not measured" in quorum("gap", run).out
+    assert "data          not measured" in quorum("compare", run).out
 
 
 def test_partial_fills_count_as_fills_and_are_not_split_further(tmp_path: Path) -> None:
@@ -223,14 +223,14 @@ def test_code_in_the_folder_runs_only_if_the_user_names_it(tmp_path: Path) -> No
     file, run = tmp_path / "own.py", tmp_path / "live"
     file.write_text(next(iter(library().values())).source + "\n# changed\n")
     Played(run, replace(RULE, strategy=replace(RULE.strategy, rule=read_code(file))), EVENTS, Planted())
-    assert "is not trusted" in refusal("gap", run)
-    assert "Live made the same as its backtest." in quorum("gap", run, "--code", file).out
+    assert "is not trusted" in refusal("compare", run)
+    assert "Live made the same as its backtest." in quorum("compare", run, "--code", file).out
 
 
 def test_a_session_that_cannot_be_repeated_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as other_release:
         other_release.setattr("quorum.agents.orders.MAX_ATTEMPTS", 0)
         Played(tmp_path, RULE, EVENTS, Planted())
-    assert "does not repeat the session's orders" in quorum("gap", tmp_path).err
+    assert "does not repeat the session's orders" in quorum("compare", tmp_path).err
     (tmp_path / "log" / "orders.jsonl").write_bytes(b"")
-    assert "does not match log/SHA256SUMS" in quorum("gap", tmp_path).err
+    assert "does not match log/SHA256SUMS" in quorum("compare", tmp_path).err

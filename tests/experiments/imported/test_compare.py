@@ -63,7 +63,7 @@ def as_fills(run: Path, name: str = "BTCUSD", size: int = 1, worse: float = 0.0)
 
 
 def test_a_run_equals_its_own_fills(run: Path, tmp_path: Path) -> None:
-    compared = json.loads(quorum("compare-trades", run, written(tmp_path / "f.csv", as_fills(run)), "--json").out)
+    compared = json.loads(quorum("compare", run, written(tmp_path / "f.csv", as_fills(run)), "--json").out)
     assert len(compared["matches"]) > 5
     assert all(each["a"] and each["b"] for each in compared["matches"])
     assert all(each["a"] == pytest.approx(each["b"], abs=1e-5) for each in compared["metrics"])
@@ -72,7 +72,7 @@ def test_a_run_equals_its_own_fills(run: Path, tmp_path: Path) -> None:
 def test_planted_differences_appear_in_their_parts(run: Path, tmp_path: Path) -> None:
     extra = f"1,ETHUSD.SIM,BUY,1,10,USD,0 USD,{ONE}\n2,ETHUSD.SIM,SELL,1,17,USD,0 USD,{TWO}\n"
     file = written(tmp_path / "f.csv", as_fills(run, "XBTUSD", size=2, worse=3) + extra)
-    compared = json.loads(quorum("compare-trades", run, file, "--json", "--instrument", "XBTUSD=BTC/USD").out)
+    compared = json.loads(quorum("compare", run, file, "--json", "--instrument", "XBTUSD=BTC/USD").out)
     ours = [each["a"] for each in compared["matches"] if each["a"] and each["a"]["closed_at"]]
     quantity, net, fees = (sum(each[name] for each in ours) for name in ("quantity", "net", "fees"))
     assert compared["parts"] == pytest.approx(
@@ -106,7 +106,7 @@ def test_reads_the_latest_zip_with_a_scaled_trade(tmp_path: Path) -> None:
 
 def test_warns_of_another_period_and_of_forced_exits(run: Path, tmp_path: Path) -> None:
     file = written(tmp_path / "r.json", result(TRADE | {"exit_reason": "force_exit", "pair": "\x1b[2J"}))
-    out = quorum("compare-trades", run, file).out
+    out = quorum("compare", run, file).out
     assert "The periods differ" in out
     assert "13.60 USD more" in out
     assert "\x1b" not in out
@@ -141,4 +141,4 @@ def test_symbols_match_across_engines() -> None:
     ],
 )
 def test_refuses_an_unusable_file(run: Path, tmp_path: Path, name: str, text: str, words: str) -> None:
-    assert words in refusal("compare-trades", run, written(tmp_path / name, text))
+    assert words in refusal("compare", run, written(tmp_path / name, text))

@@ -1,4 +1,4 @@
-"""Every way to run a backtest reaches the log of trials, and `quorum luck` judges by it."""
+"""Every way to run a backtest reaches the log of trials, and `quorum explain` judges by it."""
 
 import json
 import shutil
@@ -42,7 +42,7 @@ def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) ->
     copy = shutil.copytree(EXAMPLES / "archive", tmp_path / "copy")
     assert quorum("replay", BOOK, "--to", END, "--log", "none", "--out", tmp_path / "unlogged").code == 0
     assert api.luck(first).trials == 1
-    assert quorum("whatif", first.folder, "--set", "risk.order_pct=3").code == 0
+    assert quorum("replay", first.folder, "--set", "risk.order_pct=3").code == 0
     assert api.luck(first).trials == 2
     sizes = {"risk.order_pct": [20, 5]}
     swept = api.sweep(BOOK, sizes, name="other", archive=copy, end=END, out=tmp_path / "sweep", workers=1)
@@ -60,7 +60,7 @@ def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) ->
 def test_an_experiment_is_logged_and_can_be_judged_again(tmp_path: Path) -> None:
     matrix = {"books": [str(BOOK)], "parameters": {"risk.order_pct": [5, 10]}, "rank_by": "total_return_pct"}
     (tmp_path / "matrix.yaml").write_text(json.dumps(matrix))
-    result = quorum("experiment", "run", tmp_path / "matrix.yaml", "--out", tmp_path / "out", "--workers", "1")
+    result = quorum("sweep", tmp_path / "matrix.yaml", "--out", tmp_path / "out", "--workers", "1")
     assert result.code == 0, result.err
     assert api.luck(tmp_path / "out").sentence in result.out
     later = api.replay(BOOK, end=END, out=tmp_path / "run", report=False)
@@ -86,24 +86,25 @@ def store(folder: Path) -> None:
 
 def test_later_trials_change_a_verdict_and_another_log_does_not_undo_earlier_ones(tmp_path: Path) -> None:
     store(tmp_path)
-    printed = quorum("luck", tmp_path).out
+    printed = quorum("explain", tmp_path).out
     assert printed.startswith("Probably more than luck")
     assert "Deflated Sharpe ratio" in printed
-    assert json.loads(quorum("luck", tmp_path, "--other-trials", "200", "--json").out)["finding"] == "luck"
+    judged = json.loads(quorum("explain", tmp_path, "--other-trials", "200", "--json").out)
+    assert (judged["luck"]["finding"], judged["profit"]) == ("luck", None)
     record_trials(map(trial, range(200)))
-    assert "with 200 trials on this data" in quorum("luck", tmp_path).out
+    assert "with 200 trials on this data" in quorum("explain", tmp_path).out
     store(tmp_path)
     trial_log().unlink()
-    assert quorum("luck", tmp_path).out.startswith("This could be luck")
+    assert quorum("explain", tmp_path).out.startswith("This could be luck")
 
 
 def test_refuses_what_it_cannot_judge(tmp_path: Path) -> None:
-    assert "has no daily returns" in refusal("luck", tmp_path)
+    assert "has no daily returns" in refusal("explain", tmp_path)
     store(tmp_path)
-    assert "other trials" in refusal("luck", tmp_path, "--other-trials", "-1")
+    assert "other trials" in refusal("explain", tmp_path, "--other-trials", "-1")
     table = pq.read_table(tmp_path / RETURNS)
     for damaged in (table[:400], table[:365], table[:0], table.drop_columns("day")):
         pq.write_table(damaged, tmp_path / RETURNS)
-        assert "cannot be read" in refusal("luck", tmp_path)
+        assert "cannot be read" in refusal("explain", tmp_path)
     (tmp_path / CHOSEN).write_text("{")
-    assert "cannot be read" in refusal("luck", tmp_path)
+    assert "cannot be read" in refusal("explain", tmp_path)

@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from benchmarks.stubmodel import stub_model
-from quorum.cli.experiments import experiment
+from quorum.cli.backtest import matrix as command
 from quorum.experiments.matrix import runner, worker
 from quorum.experiments.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
 from quorum.experiments.matrix.plan import SEEDED
@@ -63,7 +63,7 @@ class Lab:
 
     def command(self, **matrix: object) -> list[str | Path]:
         self.matrix.write_text(json.dumps({"books": ["book.yaml"], "rank_by": "total_return_pct"} | matrix))
-        return ["experiment", "run", self.matrix, "--out", self.out]
+        return ["sweep", self.matrix, "--out", self.out]
 
     def summary(self, code: int = 0, **matrix: object) -> dict[str, Any]:
         self.replayed = 0
@@ -89,13 +89,13 @@ class Lab:
 @pytest.fixture
 def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
     made = Lab(tmp_path)
-    monkeypatch.setattr(experiment, "_pool", lambda *_: made)
+    monkeypatch.setattr(command, "_pool", lambda *_: made)
     return made
 
 
 @pytest.mark.slow
 def test_the_example_runs_and_its_page_starts_with_the_verdict(lab: Lab) -> None:
-    assert quorum("experiment", "run", EXAMPLES / "matrix.yaml", "--out", lab.out).code == 0
+    assert quorum("sweep", EXAMPLES / "matrix.yaml", "--out", lab.out).code == 0
     assert "<h1>Too little data to tell luck from skill" in (lab.out / PAGE).read_text()
 
 
@@ -275,7 +275,7 @@ def test_periods_are_chained_and_quorum_luck_repeats_the_verdict(lab: Lab) -> No
     middle = day(DAY + 3 * NS_PER_DAY)
     summary = lab.summary(parameters=SIZES, periods=[{"from": middle}, {"to": middle}], rank_by="sharpe")
     assert (summary["rows"], summary["verdict"]["days"]) == (4, 6)
-    assert summary["conclusion"] in " ".join(quorum("luck", lab.out).out.split())
+    assert summary["conclusion"] in " ".join(quorum("explain", lab.out).out.split())
 
 
 def test_only_one_process_runs_an_experiment(lab: Lab) -> None:

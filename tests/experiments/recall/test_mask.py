@@ -131,7 +131,7 @@ def test_a_masked_run_trades_on_true_stops_replays_for_free_and_passes_its_audit
     orders = (run.root / "log" / "orders.jsonl").read_text()
     assert re.search(r'"trigger_price":"?79\d\d', orders)
     assert {each.verdict.stop_price for each in read_examples([run.root])} == {99.0}
-    assert quorum("why", "verdict", verdicts[0].id, "--run", run.root, "--cassette", tmp_path / "cassette").code == 0
+    assert quorum("why", verdicts[0].id, "--run", run.root, "--cassette", tmp_path / "cassette").code == 0
     replay(rules, tmp_path, "second")
     replay(rules, tmp_path, "third", cassette=None, verdicts=run.root, log="decisions")
     for name in ("first", "second", "third"):

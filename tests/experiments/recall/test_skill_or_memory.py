@@ -1,4 +1,4 @@
-"""`quorum memory-test` finds what was planted, pays for each answer once, and says when the data can't tell."""
+"""`quorum models memory-test` finds what was planted, pays for each answer once, and says when the data can't tell."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def command(folder: Path, stub: StubModel, **changes: object) -> list[str | Path
         "models": {"one": {"kind": "openai", "model_id": "gpt-4o-mini", "endpoint": stub.url, "max_concurrent": 2}},
     }
     (folder / "book.yaml").write_text(yaml.safe_dump(data | changes))
-    return ["memory-test", folder / "book.yaml", "--cassette", folder / "c", "--horizon-min", "1"]
+    return ["models", "memory-test", folder / "book.yaml", "--cassette", folder / "c", "--horizon-min", "1"]
 
 
 def test_planted_models_get_the_right_conclusions() -> None:
@@ -151,7 +151,7 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(tmp_path: Path, stu
 @pytest.mark.parametrize("mask", [False, True])
 def test_a_recording_answers_one_arm(tmp_path: Path, stub: StubModel, mask: bool) -> None:
     args = command(tmp_path, stub, analysts={"models": ["one"], "every_min": 15, "mask": mask})
-    assert quorum("record", *args[1:4]).code == 0
+    assert quorum("models", "record", *args[2:5]).code == 0
     result = quorum(*args, "--cutoff", "one=2030-01-01", "--questions", "30", "--estimate", "--json")
     assert json.loads(result.out)[0]["questions"] == 90
     assert "only its recall is tested" in result.err

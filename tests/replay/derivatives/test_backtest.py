@@ -124,7 +124,7 @@ def test_samples_of_the_predicted_rate_are_not_imported(tmp_path: Path) -> None:
 
 
 def test_the_attribution_includes_funding_and_the_liquidation(folder: Path) -> None:
-    found = json.loads(succeed("attribution", folder / "run", "--json"))
+    found = json.loads(succeed("explain", folder / "run", "--json"))["profit"]
     parts = {part["name"]: float(part["pnl"]) for part in found["by"]["source"]}
     paid = sum(each.amount for each in logged(folder, "journal") if isinstance(each, FundingPaid))
     assert parts["funding"] == pytest.approx(-float(paid), abs=0.01)

@@ -1,0 +1,1 @@
+"""The commands of the Backtest panel, apart from `new` and `strategy`, which are in `cli.book`."""

@@ -1,0 +1,75 @@
+"""`quorum explain --voters`: what each voter of a run earned, net of its bill, and the orders behind that."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from quorum.cli.output import print_json
+
+if TYPE_CHECKING:
+    from quorum.replay.report.earnings import VoterEarnings
+
+
+def compute(run: Path, archive: str | None, workers: int, keep: bool) -> VoterEarnings:
+    """Replay every coalition of a run's voters with a progress bar. With `keep`, add the result to the run."""
+    from quorum.cli.backtest.progress import fetch_progress
+    from quorum.connectors.store.protocol import place_of
+    from quorum.experiments.earnings.shares import earnings_of
+    from quorum.replay.report.compare import Finished
+    from quorum.replay.report.earnings import keep_earnings
+
+    finished = Finished.read(run)
+    replays = 2 ** len(finished.book.analysts.models)
+    with fetch_progress(f"{replays:,} replays", replays) as advance:
+        found = earnings_of(finished, place_of(archive) if archive else None, workers, advance)
+    if keep:
+        keep_earnings(found, run)
+    return found
+
+
+def print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
+    """Print each voter's share, bill and net, and where to find the orders behind them."""
+    from rich.box import HORIZONTALS
+    from rich.table import Column, Table
+
+    from quorum.cli.console import Console
+    from quorum.replay.report.earnings import HEADINGS
+    from quorum.replay.rundir import EARNINGS, REPORT
+
+    figures = (Column(heading, justify="right", overflow="fold") for heading in HEADINGS[1:])
+    table = Table(
+        Column(HEADINGS[0], overflow="fold"),
+        *figures,
+        box=HORIZONTALS,
+        padding=(0, 1, 0, 0),
+        show_edge=False,
+        title=f"What each voter earned, {found.currency}",
+    )
+    for line in (*found.lines, found.total):
+        table.add_row(line.label, *line.cells(), end_section=line is found.lines[-1])
+    Console().print(table)
+    sys.stdout.writelines(f"{note}\n" for note in found.notes())
+    kept = f" or open {kept_in / (REPORT if (kept_in / REPORT).is_file() else EARNINGS)}" if kept_in else ""
+    sys.stdout.write(f"For the orders behind each share, use --orders VOTER{kept}\n\n")
+
+
+def print_orders(run: Path, voter: str, silent: list[str], archive: str | None, as_json: bool) -> None:
+    """Print the orders that a voter changed: one per line, however narrow the terminal is, so that ids stay whole."""
+    from quorum.cli.backtest.progress import fetch_progress
+    from quorum.connectors.store.protocol import place_of
+    from quorum.experiments.earnings.shares import step_of
+    from quorum.replay.report.compare import Finished
+    from quorum.replay.report.earnings import ORDER_HEADINGS
+
+    finished, replays = Finished.read(run), 2 + bool(silent)
+    with fetch_progress(f"{replays} replays", replays) as advance:
+        step = step_of(finished, voter, silent, place_of(archive) if archive else None, advance)
+    if as_json:
+        print_json(step)
+        return
+    rows = [ORDER_HEADINGS, *(order.cells() for order in step.orders)] if step.orders else []
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    sys.stdout.writelines("  ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
+    sys.stdout.write(f"{step.sentence}\n")

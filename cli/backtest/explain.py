@@ -1,0 +1,136 @@
+"""`quorum explain`: where the profit of a run came from, what each voter earned, and whether it is luck."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.cli.options import AsJson, refuse_options
+from quorum.cli.output import print_json
+from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from quorum.experiments.luck.verdict import Verdict
+    from quorum.replay.report.attribution.tables import Attribution
+
+BAR_CHARS = 10
+_BY = typer.Option(help="Only this table: source, model, instrument, regime, side, holding or hour. Repeatable.")
+_SILENT = typer.Option(metavar="VOTER", help="With --orders: another voter that abstains. Repeatable.")
+
+
+def explain(
+    ctx: typer.Context,
+    folder: Annotated[Path, typer.Argument(metavar="RUN|SWEEP", help="Folder of a run, or of a sweep.")],
+    by: Annotated[list[str] | None, _BY] = None,
+    other_trials: Annotated[int, typer.Option(help="Tries on this data that Quorum has not logged.")] = 0,
+    voters: Annotated[bool, typer.Option("--voters", help="Add what each voter earned, net of its bill.")] = False,
+    orders: Annotated[str, typer.Option(metavar="VOTER", help="List only the orders that this voter changed.")] = "",
+    silent: Annotated[list[str] | None, _SILENT] = None,
+    archive: Annotated[str | None, typer.Option(help="With --voters: the run's archive, if it has moved.")] = None,
+    workers: Annotated[int, typer.Option(min=1, help="With --voters: processes; each loads the archive.")] = 1,
+    keep: Annotated[bool, typer.Option(help="With --voters: add the earnings to the run and its report.")] = True,
+    as_json: AsJson = False,
+) -> None:
+    """Show where a run's profit came from, and whether it is luck.
+
+    The profit is split into market, timing, sizing and costs, and by model, instrument, regime, side, holding time and
+    hour. Each table adds up to the change in equity.
+
+    The more backtests you make on the same data, the better the best one looks. Quorum logs its own in
+    QUORUM_TRIAL_LOG, and judges a run, or the first row of a sweep, against what so many tries would find by chance.
+    What holding the market would have earned does not count as skill.
+
+    --voters replays the run for every combination of voters while the others abstain: 8 replays for 3 voters. A voter's
+    share is what it adds on average (its Shapley value). Answers come from the run, so no model is paid.
+
+    Example: quorum explain runs/btc --by source --voters
+
+    Example: quorum explain runs/btc-sweep
+    """
+    from quorum.cli.backtest import earnings
+    from quorum.experiments.luck.choice import read_choice
+    from quorum.replay.rundir import BOOK
+
+    if orders:
+        refuse_options(ctx, "--orders", "by", "other_trials", "workers", "keep")
+        earnings.print_orders(folder, orders, silent or [], archive, as_json)
+        return
+    if silent:
+        raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
+    is_run = (folder / BOOK).is_file()
+    choice = read_choice(folder)
+    if not is_run:
+        refuse_options(ctx, "a sweep, which keeps no logs", "by", "voters")
+    if not voters:
+        refuse_options(ctx, "an explanation without --voters", "archive", "workers", "keep")
+    verdict = choice.verdict(other_trials)
+    profit = _attribution(folder, by) if is_run else None
+    earned = earnings.compute(folder, archive, workers, keep) if voters else None
+    if as_json:
+        print_json({"judged": choice.chosen.name, "profit": profit, "voters": earned, "luck": verdict})
+        return
+    if profit:
+        _print_profit(profit)
+    if earned:
+        earnings.print_earnings(earned, folder if keep else None)
+    _print_luck(verdict, choice.chosen.name, profit.notes if profit else [])
+
+
+def _attribution(run: Path, by: list[str] | None) -> Attribution:
+    from msgspec.structs import replace
+
+    from quorum.replay.difference.changes import one_of
+    from quorum.replay.report.attribution.tables import TITLES, attribute
+    from quorum.replay.report.compare import Finished
+
+    keys = [one_of(TITLES, key, "table") for key in by or TITLES]
+    finished = Finished.read(run)
+    found = attribute(finished.results())
+    return replace(found, by={key: found.by[key] for key in keys}, notes=[*finished.caveats, *found.notes])
+
+
+def _print_profit(found: Attribution) -> None:
+    from rich.table import Column, Table
+
+    from quorum.cli.console import Console
+    from quorum.replay.formats import signed
+    from quorum.replay.report.attribution.tables import TITLES
+
+    figures = (Column(heading, justify="right", no_wrap=True) for heading in ("Trades", found.currency))
+    table = Table(Column(overflow="fold"), *figures, Column(no_wrap=True))
+    for key, parts in found.by.items():
+        table.add_row(TITLES[key], style="bold")
+        most = max((abs(part.pnl) for part in parts), default=0) or 1
+        for part in parts:
+            length = round(BAR_CHARS * part.pnl / most)
+            bar = f"{'█' * -length:>{BAR_CHARS}}│{'█' * length}"
+            table.add_row(f"  {part.name}", f"{part.trades:,}" if part.trades else "", signed(part.pnl), bar)
+        table.add_section()
+    table.add_row("Each adds up to", "", signed(found.profit), style="bold")
+    Console().print(table)
+    sys.stdout.writelines(f"{note}\n" for note in found.notes)
+    sys.stdout.write("\n")
+
+
+def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> None:
+    from rich.box import SIMPLE
+    from rich.table import Column, Table
+
+    from quorum.cli.console import Console
+    from quorum.experiments.luck.explain import LIMITS, explained
+
+    console = Console(highlight=False)
+    console.print(verdict.sentence, style="bold", soft_wrap=True)
+    console.print(f"Judged: {judged}", soft_wrap=True)
+    for caveat in verdict.caveats:
+        if caveat not in already_printed:
+            console.print(caveat, style="bold yellow", soft_wrap=True)
+    if verdict.figures:
+        table = Table(Column(no_wrap=True), Column(justify="right", no_wrap=True), "", box=SIMPLE, show_header=False)
+        for line in explained(verdict):
+            table.add_row(*line)
+        console.print(table)
+        console.print(LIMITS, soft_wrap=True)

@@ -1,0 +1,46 @@
+"""`quorum compare LIVE_RUN`: splits the difference between a live session and its backtest by cause."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from quorum.cli.output import print_json
+
+if TYPE_CHECKING:
+    from quorum.experiments.gap.chain import Gap
+
+
+def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
+    """Print why a live book made more or less than its backtest, and write that to the page `html` if given."""
+    from quorum.cli.backtest.progress import fetch_progress
+    from quorum.connectors.files.code import read_code
+    from quorum.connectors.store.protocol import place_of
+    from quorum.experiments.gap.chain import split_gap
+    from quorum.experiments.gap.page import write_gap
+    from quorum.experiments.gap.steps import Step
+
+    files = [read_code(path) for path in code]
+    with fetch_progress("replays", len(Step)) as advance:
+        found = split_gap(run, place_of(archive) if archive else None, files, advance)
+    if as_json:
+        print_json(found)
+    else:
+        _print(found)
+    if html:
+        write_gap(found, html)
+
+
+def _print(found: Gap) -> None:
+    from quorum.experiments.gap.page import headline, remarks, rows
+    from quorum.replay.formats import moment
+
+    lines = [f"{found.book}, {moment(found.start)} to {moment(found.end)} UTC", headline(found), ""]
+    for row in rows(found):
+        if row.orders is None:
+            lines.append(f"{row.label:<12}{row.text:>14}")
+        elif row.orders:
+            first = moment(row.orders[0].at)
+            lines.append(f"  {row.label:<34}{row.text:>12}   changed orders: {len(row.orders):,}, from {first}")
+    sys.stdout.write("\n".join([*lines, "", *remarks(found), ""]))

@@ -1,0 +1,225 @@
+"""`quorum sweep`: replays a book under many combinations of settings, or runs a matrix, and ranks the results."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from contextlib import closing, suppress
+from decimal import Decimal, InvalidOperation
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from quorum.cli.book.overrides import assignments, parse_scalar
+from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from quorum.experiments.luck.verdict import Verdict
+    from quorum.replay.sweep import Build, Outcome, Scalar, Setting, Sources
+
+INTERRUPTED = 130
+MAX_VALUES = 100_000
+SHOWN = 10
+TABLE, PAGE = "sweep.csv", "sweep.html"
+COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")
+BOOK_WORKERS = 2
+_VARY = typer.Option(metavar="PATH=VALUES", help="FROM:TO:STEP or A,B,C, as in risk.order_pct=1:20:1. Repeatable.")
+_WORKERS = typer.Option(
+    min=1, help=f"Processes; each keeps the archive in memory. Default: {BOOK_WORKERS}, or one per core for a matrix."
+)
+
+
+def sweep(
+    ctx: typer.Context,
+    file: Annotated[Path, typer.Argument(metavar="BOOK.yaml|MATRIX.yaml", help="Book to vary, or a matrix.")],
+    vary: Annotated[list[str] | None, _VARY] = None,
+    overrides: Overrides = None,
+    archive: Archive = None,
+    start: Start = None,
+    end: End = None,
+    verdicts: Verdicts = None,
+    cassette: Cassette = None,
+    out: Annotated[Path | None, typer.Option(help="Default: runs/BOOK-sweep, or runs/MATRIX-experiment.")] = None,
+    workers: Annotated[int | None, _WORKERS] = None,
+    ray: Annotated[str | None, typer.Option(metavar="auto|ADDRESS", help="For a matrix: use a Ray cluster.")] = None,
+    estimate: Annotated[bool, typer.Option("--estimate", help="For a matrix: only print size and cost.")] = False,
+) -> None:
+    """Backtest many settings, rank them, and say whether the best could be luck.
+
+    A book is replayed with every combination of the values of --vary. Each row equals the result of `quorum replay`
+    with those settings, but identical questions are asked once. Ctrl-C keeps the finished rows.
+
+    A matrix also varies books, models, periods, seeds and samples, and with `validation` tests the choice on days that
+    it has not seen. Repeat the command to resume: a row runs again only if it failed, or if its book, code or data
+    changed. Exits 1 if rows of a matrix failed.
+
+    Example: quorum sweep examples/btc.yaml --vary risk.order_pct=5:50:5 --vary strategy.stop_atr=2,3,4
+
+    Example: quorum sweep examples/matrix.yaml
+    """
+    from quorum.cli.book.files import archive_of, build_book, read_settings
+    from quorum.cli.span import parse_span
+    from quorum.connectors.store.protocol import place_of
+    from quorum.replay.sweep import Sources, settings_of
+
+    if _is_matrix(file):
+        from quorum.cli.backtest.matrix import run_matrix
+
+        refuse_options(ctx, "a matrix, whose file sets it", "vary", "archive", "start", "end", "verdicts", "cassette")
+        run_matrix(file, overrides, out, workers, ray, estimate)
+        return
+    refuse_options(ctx, "a book, only to a matrix", "ray", "estimate")
+    data = read_settings(file, overrides)
+    if not vary:
+        raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
+    start_ns, end_ns = parse_span(start, end)
+    varied = dict(map(parse_vary, vary))
+    check_not_varied(overrides, varied)
+    settings = settings_of(varied)
+    sources = Sources(
+        archive=archive_of(build_book(data, file), file, archive),
+        start_ns=start_ns,
+        end_ns=end_ns,
+        verdicts=place_of(verdicts) if verdicts else None,
+        cassette=cassette,
+    )
+    folder = out or Path("runs") / f"{file.stem}-sweep"
+    outcomes, verdict = run_sweep(data, file, settings, sources, folder, workers or BOOK_WORKERS)
+    _print(outcomes, verdict)
+    sys.stdout.write(f"{folder / PAGE}\n")
+    if len(outcomes) < len(settings):
+        sys.stderr.write(f"quorum: interrupted; {len(outcomes)} of {len(settings)} settings are complete\n")
+        raise typer.Exit(INTERRUPTED)
+
+
+def _is_matrix(file: Path) -> bool:
+    """Return whether a file names `books`, which no book does. Raises BookError if it is not YAML."""
+    from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+
+    try:
+        data = read_yaml(file)
+    except UnfitFileError as error:
+        raise BookError(f"{file}: {error}") from None
+    return isinstance(data, dict) and "books" in data
+
+
+def check_not_varied(overrides: Sequence[str] | None, varied: Iterable[str]) -> None:
+    """Raise BookError if `--set` names a setting that the sweep varies, because its value would never be used."""
+    if both := sorted(assignments(overrides or ()).keys() & set(varied)):
+        raise BookError(f"--set {both[0]} would have no effect, because the sweep varies that setting; omit it")
+
+
+def run_sweep(
+    data: dict[str, Any], path: Path, settings: Sequence[Setting], sources: Sources, folder: Path, workers: int
+) -> tuple[list[Outcome], Verdict]:
+    """Run a sweep with a progress bar, log its trials, judge its best row and write its folder.
+
+    `data` are the book's settings as the file `path` would contain them. After Ctrl-C, only finished outcomes count.
+    """
+    from quorum.cli.book.files import build_book
+    from quorum.cli.console import Bar
+    from quorum.experiments.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
+    from quorum.experiments.luck.explain import LIMITS, explained
+    from quorum.replay.newfolder import NewFolder
+    from quorum.replay.report.sweep import Conclusion, write_sweep_page, write_table
+    from quorum.replay.sweep import sweep as outcomes_of
+    from quorum.replay.trials import record_trials
+
+    build = partial(build_book, path=path)
+    book = build(data)
+    if sources.cassette is not None:
+        _ask(data, settings, sources, build)
+    outcomes: list[Outcome] = []
+    running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)
+    bar = Bar()
+    task = bar.add_task("settings", total=len(settings))
+    with closing(running), suppress(KeyboardInterrupt), bar:
+        for outcome in running:
+            outcomes.append(outcome)
+            bar.update(task, advance=1)
+    record_trials(outcome.trial for outcome in outcomes)
+    choice = choice_of_sweep(book, outcomes)
+    verdict = choice.verdict() if choice else NO_RESULT
+    conclusion = Conclusion(verdict.sentence, verdict.caveats, list(explained(verdict)), LIMITS)
+    with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN)) as new:
+        write_choice(choice, new.path)
+        write_table(outcomes, new.path / TABLE)
+        write_sweep_page(book, outcomes, conclusion, new.path / PAGE)
+        new.publish()
+    return outcomes, verdict
+
+
+def _ask(data: dict[str, Any], settings: Sequence[Setting], sources: Sources, build: Build) -> None:
+    """Ask the models all questions without a recorded answer, before the replays start."""
+    from quorum.cli.asking import asking_progress, stopped_by_interrupt
+    from quorum.cli.backtest.progress import replay_progress
+    from quorum.replay.sweep import ask_models
+
+    stopping = threading.Event()
+    with stopped_by_interrupt(stopping.set), replay_progress() as on_progress, asking_progress() as on_asked:
+        ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
+
+
+def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
+    """Parse `PATH=FROM:TO:STEP`, both ends inclusive, or `PATH=A,B,C`. Raises BookError on anything else."""
+    place, equals, values = text.partition("=")
+    if not equals or not place or not values:
+        raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
+    parts = values.split(":")
+    if len(parts) == 1:
+        return place, [parse_scalar(value.strip()) for value in values.split(",")]
+    try:
+        first, last, step = map(Decimal, parts)
+        count = int((last - first) / step) + 1
+    except (InvalidOperation, ValueError, ZeroDivisionError, OverflowError):
+        raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
+    if not 1 <= count <= MAX_VALUES:
+        raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
+    return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
+
+
+def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
+    """Print the verdict, the best settings, the settings without effect, and the failures."""
+    from rich.box import SIMPLE
+    from rich.table import Table
+
+    from quorum.cli.console import Console
+    from quorum.replay.formats import short_labels
+    from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
+
+    best = ranked(outcomes)[:SHOWN]
+    title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else None
+    table = Table(title=title, box=SIMPLE, padding=(0, 1, 0, 0))
+    places = list(outcomes[0].setting) if outcomes else []
+    for place, label in zip(places, short_labels(places), strict=True):
+        words = label.split()  # headings wrap between words
+        widest = max(map(len, (*words, *(str(outcome.setting[place]) for outcome in best))), default=0)
+        table.add_column(label, justify="right", min_width=widest)
+    for name in ("return %", "drawdown %", "Sharpe", "orders", "stopped"):
+        table.add_column(name, justify="right", no_wrap=True)
+    for outcome in best:
+        table.add_row(*_row(outcome.setting, outcome))
+    console = Console()
+    console.print(verdict.sentence, style="bold", highlight=False, soft_wrap=True)
+    console.print(table)
+    if not all(outcome.traded_to_the_end for outcome in best):
+        console.print(HOW_RANKED, highlight=False, soft_wrap=True)
+    for sentence in (*verdict.caveats, *sweep_caveats(outcomes)):
+        console.print(sentence, style="bold yellow", highlight=False, soft_wrap=True)
+    for failure in sorted({outcome.failure for outcome in outcomes if outcome.failure}):
+        console.print(f"failed: {failure}", highlight=False)
+
+
+def _row(setting: Setting, outcome: Outcome) -> list[str]:
+    measures = [outcome.metrics.get(name) for name in COLUMNS]
+    return [
+        *map(str, setting.values()),
+        *("-" if value is None else f"{value:,.2f}" for value in measures),
+        f"{outcome.orders:,}",
+        outcome.stopped.at[:10] if outcome.stopped else "no" if outcome.fills else "no trade",
+    ]

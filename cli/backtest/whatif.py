@@ -1,0 +1,70 @@
+"""`quorum replay RUN`: repeats a run with other settings, voters or another rule, and shows what that changes."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import typer
+from msgspec.structs import replace
+
+from quorum.cli.backtest.compare import print_comparison
+from quorum.cli.backtest.replay import INTERRUPTED, run_with_progress
+from quorum.cli.book.overrides import assignments
+from quorum.cli.output import print_json
+from quorum.connectors.files.code import read_code
+from quorum.connectors.store.protocol import place_of
+from quorum.replay.collector import gc_paused
+from quorum.replay.difference.changes import Change, changed_book, one_of
+from quorum.replay.difference.comparison import compare_runs
+from quorum.replay.difference.whatif import answers_of, same_inputs
+from quorum.replay.report.compare import Finished
+from quorum.replay.run import Run
+from quorum.schemas.book.book import Book
+from quorum.strategies.runtime import check_code
+
+
+def what_if(
+    run: Path,
+    settings: list[str],
+    without: list[str],
+    added: list[str],
+    rule: str | None,
+    archive: str | None,
+    out: Path | None,
+    as_json: bool,
+) -> None:
+    """Repeat a run with a change, and print it beside the original. The new run is kept only if `out` is given."""
+    original = Finished.read(run)
+    book = _book(original.book, settings, without, added, rule)
+    with gc_paused(), TemporaryDirectory(prefix="quorum-what-if-") as scratch:
+        inputs = same_inputs(original, out or Path(scratch), place_of(archive) if archive else None)
+        if run_with_progress(Run(book, replace(inputs, report=out is not None))).interrupted:
+            raise typer.Exit(INTERRUPTED)
+        compared, answers = compare_runs(run, inputs.out).page(), answers_of(Finished.read(inputs.out))
+    if as_json:
+        print_json({"answers": answers, "comparison": compared})
+        return
+    sys.stdout.write(f"A: {run}\nB: {out or 'the what-if; --out FOLDER keeps it'}\n")
+    print_comparison(compared)
+    for each in answers:
+        sys.stdout.write(
+            f"{each.model}: recorded answers cover {each.recorded_pct:g} % of {each.questions:,} questions;"
+            f" {each.computed:,} computed, {each.unanswered:,} unanswered\n"
+        )
+
+
+def _book(book: Book, settings: list[str], without: list[str], added: list[str], rule: str | None) -> Book:
+
+    candidates = book.rollout.candidates
+    known = [*book.analysts.models, *(each.model for each in candidates)]
+    dropped = {one_of(known, name, "voting model") for name in without}
+    kept = tuple(each for each in candidates if dropped.isdisjoint((each.model, each.replaces)))
+    book = replace(book, rollout=replace(book.rollout, candidates=kept))
+    models = [name for name in book.analysts.models if name not in dropped] + added
+    file = read_code(Path(rule)) if rule and rule.endswith(".py") else None
+    change = Change(settings=assignments(settings), models=models, rule=None if file else rule)
+    changed = changed_book(book, change, file)
+    check_code(changed)
+    return changed

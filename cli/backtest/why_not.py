@@ -1,0 +1,115 @@
+"""Finds the log that `quorum why BOOK` reads, and puts its answer into lines."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import typer
+
+from quorum.replay.formats import moment
+from quorum.replay.rundir import BOOK
+from quorum.replay.timeline.misses import Miss
+from quorum.replay.timeline.reading import read_timeline
+from quorum.replay.timeline.timeline import Timeline
+from quorum.replay.timeline.why_not import WhyNot, why_not
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.errors import ArchiveError, BookError, QuorumError
+
+
+def answer(
+    book: str, since: int | None, at: int | None, archive: str | None, overrides: list[str] | None, *, each: bool
+) -> WhyNot:
+    """Explain a run's folder, a BOOK.yaml or the live book of this name. Raises QuorumError."""
+    path = Path(book)
+    is_run = (path / BOOK).is_file()
+    is_file = bool(path.suffix) and not path.is_dir()
+    is_live = not is_run and not is_file and path.name == book
+    if (archive or overrides) and not is_file:
+        raise BookError("--archive and --set are for a BOOK.yaml; a run or a live book has its own data and settings")
+    if not (is_run or is_file or is_live):
+        raise ArchiveError(f"{path}: is not the folder of a run: {BOOK} is missing")
+    if is_live:
+        timeline = _followed(book.removeprefix("live:"), since or (at or time.time_ns()) - NS_PER_DAY)
+    else:
+        timeline = read_timeline(path) if is_run else _replayed(path, archive, overrides, at)
+    begin, end = timeline.time_at(timeline.first_seq), timeline.now
+    if (at is not None and not begin <= at <= end) or (since or 0) > end:
+        raise QuorumError(f"the log of {book} covers {moment(begin)} to {moment(end)} UTC; choose a time in between")
+    if at is None and not is_live:  # a replay's clock runs on after its data, where every price is stale
+        since, at = since or begin, max((prices.times.item(-1) for prices in timeline.market.values()), default=end)
+    return why_not(timeline, timeline.last_seq if at is None else timeline.seq_at(at), since, each=each)
+
+
+def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
+    """Backtest a book in a temporary folder."""
+    from quorum.cli.backtest.replay import INTERRUPTED, run_with_progress
+    from quorum.cli.book.files import archive_of, load_book
+    from quorum.replay.run import Run
+    from quorum.replay.settings import Settings
+
+    book = load_book(path, overrides)
+    if book.asks_outside:
+        raise BookError(f"{path}: `quorum why` calls no models; run `quorum replay`, then name the folder of that run")
+    with TemporaryDirectory(prefix="quorum-why-not-") as scratch:
+        out = Path(scratch) / "run"
+        end_ns = None if at is None else at + 7 * NS_PER_DAY  # the log must reach `at` even over a long weekend
+        settings = Settings(archive=archive_of(book, path, archive), out=out, end_ns=end_ns, report=False)
+        if run_with_progress(Run(book, settings)).interrupted:
+            raise typer.Exit(INTERRUPTED)
+        timeline = read_timeline(out)
+    timeline.caveats.append(f"This is a backtest of {path}. For the live book, run `quorum why {book.name}`.")
+    return timeline
+
+
+def _followed(name: str, since: int) -> Timeline:
+    """Read a live book's log from Kafka."""
+    from quorum.cli.cluster import cluster
+    from quorum.streams.ops.following import Follower
+
+    now = time.time_ns()
+    with closing(Follower(cluster(), max(now - since, NS_PER_DAY) / NS_PER_S)) as follower:
+        follower.catch_up()
+    if name not in follower.timelines:
+        known = f"live books: {', '.join(follower.timelines) or 'none'}"
+        raise QuorumError(follower.unreadable.get(name, f"{name!r} is neither a run nor a live book; {known}"))
+    timeline, state = follower.timelines[name], follower.overview.books[name].state(now)
+    if state in ("behind", "no worker", "no venue"):
+        timeline.caveats.insert(0, f"The book cannot trade now, because its state is “{state}”; see `quorum status`.")
+    return timeline
+
+
+def lines(found: WhyNot) -> Iterator[str]:
+    """Yield the obstacles at the moment, then the misses before it."""
+    yield f"At {moment(found.at)} UTC (journal entry {found.seq:,}):"
+    for instrument, obstacles in found.instruments.items():
+        yield f"  {instrument}"
+        for each in obstacles:
+            yield f"    {each.stage}: {_one_line(each.sentence)}{f' [{each.setting}]' if each.setting else ''}"
+    since = f"since {moment(found.since)} UTC"
+    yield ""
+    yield f"Misses {since}, the nearest first:" if found.misses else f"The log shows no refusal or near vote {since}."
+    for miss in found.misses:
+        yield from _miss_lines(miss)
+    if found.caveats:
+        yield ""
+    yield from (f"Note: {_one_line(caveat)}" for caveat in found.caveats)
+
+
+def _miss_lines(miss: Miss) -> Iterator[str]:
+    off = "" if miss.off_pct is None else f", {miss.off_pct:,.1f} % off"
+    yield f"  {moment(miss.at)}{off}{f', and {miss.count - 1:,} more like it' if miss.count > 1 else ''}"
+    yield f"    {_one_line(miss.sentence)}"
+    for lack in miss.shortfalls:
+        limit = f"{lack.limit} is {lack.limit_value}" if lack.limit_value else lack.limit
+        facts = ", ".join(filter(None, (limit, lack.value and f"found {lack.value}")))
+        yield "    " + _one_line(f"{facts}: needed {lack.needed}" if facts else f"needed {lack.needed}")
+    yield from (f"      {trade}" for trade in miss.similar)
+
+
+def _one_line(text: str) -> str:
+    """Join the lines of a text, so that a reason cannot pass for a line of the answer."""
+    return " ".join(text.split())

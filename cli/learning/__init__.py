@@ -1,1 +1,0 @@
-"""Commands that train models of your own and manage their versions."""

@@ -1,0 +1,1 @@
+"""`quorum models`: test, record, train and promote the models that vote."""

@@ -1,0 +1,39 @@
+"""The commands of `quorum models`, in the order of its help."""
+
+from __future__ import annotations
+
+import typer
+
+from quorum.cli.models import (
+    boost,
+    calibration,
+    configured,
+    dataset,
+    evaluate,
+    examples,
+    lora,
+    memory_test,
+    record,
+    versions,
+)
+
+commands = typer.Typer(help="Test and record a book's models; train your own, and let it earn its vote step by step.")
+commands.command("list")(configured.listed)
+commands.command("test")(configured.try_each)
+commands.command("record")(record.record)
+commands.command("calibration")(calibration.calibration)
+commands.command("memory-test")(memory_test.memory_test)
+commands.command("dataset")(dataset.export)
+commands.command("register")(versions.add_version)
+commands.command("accept")(versions.accept)
+commands.command("status")(versions.status)
+commands.command("promote")(versions.promote)
+commands.command("demote")(versions.demote)
+
+train = typer.Typer(help="Train a model of your own from the log, and measure it.", no_args_is_help=True)
+train.command("data")(examples.data)
+train.command("lora")(lora.lora)
+train.command("quantize")(lora.quantize)
+train.command("evaluate")(evaluate.evaluate)
+train.command("boost")(boost.boost)
+commands.add_typer(train, name="train")

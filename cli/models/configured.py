@@ -1,0 +1,272 @@
+"""`quorum models list` and `quorum models test`: a book's models with prices and caps, and whether they answer."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from decimal import Decimal
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, NamedTuple
+
+import typer
+
+from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_version, print_versions
+from quorum.cli.options import Overrides, refuse_options
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from quorum.connectors.voters import Answer, Voter
+    from quorum.schemas.book.book import Book, ModelSettings
+    from quorum.schemas.events.verdicts import VerdictRequested
+
+FAILED = 1
+ATTEMPTS = 2
+"""Maximum number of calls per question."""
+INSTRUCTION = "This is a test of the connection. Vote HOLD with confidence 0 and say in three words that you are there."
+
+
+def listed(
+    ctx: typer.Context,
+    which: Annotated[str, typer.Argument(metavar="[BOOK.yaml|VERSION]", help="Default: all registered versions.")] = "",
+    overrides: Overrides = None,
+    registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
+) -> None:
+    """List a book's models, or the versions that you have registered.
+
+    A book's models come with their caps, parameters and prices in USD per million tokens. Versions are listed oldest
+    first, and their digests are checked. A version's name shows what it was made from, and how it measured.
+
+    Example: quorum models list examples/btc.yaml
+
+    Example: quorum models list smol-3fa9c2d1
+    """
+    from quorum.cli.book.files import inspect_book
+
+    if Path(which).suffix in (".yaml", ".yml", ".json") or Path(which).is_file():
+        refuse_options(ctx, "a book", "registry")
+        _print_models(inspect_book(Path(which), overrides))
+        return
+    refuse_options(ctx, "registered versions", "overrides")
+    if which:
+        print_version(registry, which)
+    else:
+        print_versions(registry)
+
+
+def _print_models(read: Book) -> None:
+    rows = [
+        (
+            name,
+            model.kind,
+            str(model.file or model.model_id or "-"),
+            price_cell(model),
+            caps_cell(read, name),
+            parameters_cell(read, model),
+        )
+        for name, model in read.models.items()
+    ]
+    if not rows:
+        sys.stdout.write(f"{read.name} has no models\n")
+        return
+    _write(("model", "kind", "model id", "price in/out", "caps", "parameters"), rows)
+    together = _caps(read.budget)
+    if together:
+        sys.stdout.write(f"all models together: {together}\n")
+
+
+def try_each(
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose models to test.")],
+    overrides: Overrides = None,
+    model: Annotated[str, typer.Option("--model", help="Test only this model, by its name in the book.")] = "",
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask before spending money.")] = False,
+    within_s: Annotated[
+        float, typer.Option("--within", min=1.0, max=600.0, help="Seconds to wait for each answer.")
+    ] = 30.0,
+) -> None:
+    """Send one tiny question to each of a book's models.
+
+    Shows each answer with its latency and cost. Prints the worst-case cost and asks before spending money. The book's
+    spending caps apply. Exits 1 if a model fails.
+
+    Example: quorum models test examples/btc.yaml --model words
+    """
+    from quorum.cli.book.files import inspect_book
+
+    read = inspect_book(book, overrides)
+    names = _selected_models(read, model)
+    question = question_of(read, within_s)
+    worst = worst_of(read, names, question)
+    voters = _voters(read, names)
+    if worst:
+        sys.stderr.write(f"this costs at most ${_plain(worst)}, and usually much less\n")
+        if not yes:
+            _ask()
+    rows = [_test_model(name, voters[name], question, within_s) for name in names]
+    _write(("model", "result", "latency", "tokens in/out", "cost", "answered by"), [row.cells for row in rows])
+    if not all(row.good for row in rows):
+        raise typer.Exit(FAILED)
+
+
+class _Row(NamedTuple):
+    good: bool
+    cells: tuple[str, ...]
+
+
+def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: float) -> _Row:
+    import time
+
+    from msgspec.structs import replace
+
+    begun = time.monotonic()
+    try:
+        answer = voter.answer(replace(question, model=name, id=f"{question.id}/{name}"), within_s)
+    except QuorumError as error:
+        return _Row(good=False, cells=(name, f"failed: {error}", "", "", "", ""))
+    elapsed = f"{(time.monotonic() - begun) * 1000:,.0f} ms"
+    good, description = describe_answer(answer)
+    tokens = f"{answer.prompt_tokens:,}/{answer.reply_tokens:,}"
+    return _Row(good, (name, description, elapsed, tokens, f"${_plain(answer.cost_usd)}", answer.model_version or "-"))
+
+
+def describe_answer(answer: Answer) -> tuple[bool, str]:
+    """Return whether a model answered with an opinion, and a short description of the result."""
+    from quorum.connectors.voters import Opinion
+
+    reply = answer.said
+    if isinstance(reply, Opinion):
+        return True, f"answers ({reply.action}, confidence {reply.confidence:g})"
+    return False, f"failed: {reply.reason}{f': {reply.detail}' if reply.detail else ''}"
+
+
+def _selected_models(book: Book, model: str) -> list[str]:
+    if not book.models:
+        raise QuorumError(f"book {book.name} has no models to test")
+    if model and model not in book.models:
+        raise QuorumError(f"book {book.name} has no model {model!r}; its models are {', '.join(sorted(book.models))}")
+    return [model] if model else list(book.models)
+
+
+def question_of(book: Book, within_s: float) -> VerdictRequested:
+    """Build a test question in the format of a live one, with a made-up price."""
+    import time
+    from hashlib import sha256
+
+    from quorum.schemas.base import NS_PER_S
+    from quorum.schemas.codec import encode
+    from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
+
+    now = time.time_ns()
+    instrument = book.instruments[0].id
+    price = PricePart(
+        cites="test",
+        observed_at=now,
+        instrument=instrument,
+        close=100.0,
+        return_since_ask=0.0,
+        ema_fast=100.0,
+        ema_slow=100.0,
+        rsi=50.0,
+        atr=1.0,
+        volatility=0.001,
+        drawdown=0.0,
+        bars=100,
+    )
+    prompt = (InstructionPart(text=INSTRUCTION), price)
+    return VerdictRequested(
+        id=f"test-{now}",
+        key=instrument,
+        occurred_at=now,
+        observed_at=now,
+        book=book.name,
+        question=f"test-{now}",
+        instrument=instrument,
+        model="test",
+        prompt=prompt,
+        prompt_version=book.analysts.prompt_version,
+        prompt_sha256=sha256(b"\n".join(map(encode, prompt))).hexdigest(),
+        deadline_at=now + round(within_s * NS_PER_S),
+        trigger="cadence",
+    )
+
+
+def worst_of(book: Book, names: Sequence[str], question: VerdictRequested) -> Decimal:
+    """Return the worst-case cost of a question to these models, in USD. Raises BookError if a price is unknown."""
+    from quorum.connectors.models.prices import price_of, worst_cost
+    from quorum.connectors.models.prompts import render, sent_bytes
+
+    size = sent_bytes(render(question))
+    outside = [book.models[name] for name in names if book.models[name].is_outside]
+    calls = [ATTEMPTS * worst_cost(price_of(model), size, model.most_reply_tokens) for model in outside]
+    return sum(calls, Decimal(0))
+
+
+def _voters(book: Book, names: Sequence[str]) -> Mapping[str, Voter]:
+    import time
+
+    from msgspec.structs import replace
+
+    from quorum.connectors.models import own_book_clients
+    from quorum.connectors.models.budget import CappedBudget
+    from quorum.connectors.voters import offline_voters
+
+    tried = replace(book, analysts=replace(book.analysts, models=tuple(names), screen=""))
+    return offline_voters(book) | own_book_clients(tried, CappedBudget(book.budget), lambda _: None, time.time_ns)
+
+
+def _ask() -> None:
+    if not sys.stdin.isatty():
+        raise QuorumError("this test costs money and needs confirmation; without a terminal, add --yes")
+    typer.confirm("Make these calls?", abort=True, err=True)
+
+
+# Cells of the tables
+
+
+def price_cell(model: ModelSettings) -> str:
+    """Return a model's prices for prompt and reply, in USD per million tokens."""
+    from quorum.connectors.models.prices import price_of
+    from quorum.schemas.errors import BookError
+
+    if not model.is_hosted:
+        return "free"
+    try:
+        price = price_of(model)
+    except BookError:
+        return "unknown"
+    return f"${_plain(price.prompt_usd_per_million)}/${_plain(price.reply_usd_per_million)}"
+
+
+def caps_cell(book: Book, name: str) -> str:
+    """Return a model's own spending caps, or "-"."""
+    caps = book.budget.models.get(name)
+    return (_caps(caps) if caps else "") or "-"
+
+
+def parameters_cell(book: Book, model: ModelSettings) -> str:
+    """Return the first 12 digits of the hash of a model's parameters, or "-" for an offline voter."""
+    from quorum.connectors.models.provider import parameters_sha256
+
+    return parameters_sha256(model, book.analysts.prompt_version)[:12] if model.is_outside else "-"
+
+
+def _caps(caps: object) -> str:
+    spans = ("call", "hour", "day", "run")
+    found = [(span, getattr(caps, f"per_{span}_usd")) for span in spans]
+    return ", ".join(f"${_plain(usd)} a {span}" for span, usd in found if usd is not None)
+
+
+def _plain(usd: Decimal) -> str:
+    """Format an amount without exponent or trailing zeros."""
+    text = f"{usd:f}"
+    return text.rstrip("0").rstrip(".") if "." in text else text
+
+
+def _write(header: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
+    """Print aligned columns, with unprintable characters in the cells escaped."""
+    from quorum.streams.monitoring.logs import printable
+
+    cells = [header, *(tuple(printable(cell) for cell in row) for row in rows)]
+    widths = [max(len(row[column]) for row in cells) for column in range(len(header))]
+    for row in cells:
+        line = "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True))
+        sys.stdout.write(f"{line.rstrip()}\n")

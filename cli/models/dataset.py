@@ -1,0 +1,69 @@
+"""`quorum models dataset`: writes questions, answers and outcomes of runs as fine-tuning data."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from quorum.schemas.errors import ArchiveError
+
+if TYPE_CHECKING:
+    from quorum.replay.explain.dataset import Manifest
+
+DEFAULT_SHARE = 0.1
+
+
+def export(
+    runs: Annotated[list[Path], typer.Argument(metavar="RUN...", help="Folders of runs to export.")],
+    out: Annotated[Path, typer.Option(help="New folder for the files.")],
+    form: Annotated[
+        Literal["chat", "openai", "bedrock"],
+        typer.Option("--format", help="openai and bedrock: the service's training format; chat: includes outcomes."),
+    ] = "chat",
+    share: Annotated[
+        float | None,
+        typer.Option(
+            "--validation-share", min=0.0, max=0.9, help="Share of questions for validation, the newest; 0: none. [0.1]"
+        ),
+    ] = None,
+    split_at: Annotated[
+        str | None, typer.Option(help="Start of the validation period, UTC, instead of a share.")
+    ] = None,
+    only: Annotated[
+        Literal["correct", "all"], typer.Option(help="correct: only answers that the price confirmed.")
+    ] = "all",
+    model: Annotated[str, typer.Option(help="Only this model's answers, by its name in the book.")] = "",
+) -> None:
+    """Write questions, answers and outcomes as JSON lines.
+
+    They are split by time into train.jsonl and validation.jsonl. Each question appears once, as the model read it. A
+    gap of the longest horizon separates training from validation, so that no outcome overlaps. manifest.json contains
+    counts and digests. The same runs give the same bytes.
+
+    Example: quorum models dataset runs/btc --out data/btc --format openai --only correct
+    """
+    from quorum.cli.span import parse_time
+    from quorum.replay.explain.dataset import export as write
+
+    if share is not None and split_at is not None:
+        raise ArchiveError("use --validation-share or --split-at, not both")
+    at = parse_time(split_at)
+    _print(write(runs, out, form, DEFAULT_SHARE if share is None else share, at, only, model))
+    sys.stdout.write(f"{out / 'manifest.json'}\n")
+
+
+def _print(manifest: Manifest) -> None:
+    """Print the number of lines per file, model and label."""
+    from quorum.replay.explain.dataset import LABELS
+
+    sys.stdout.write(f"{'file':<17} {'model':<20}" + "".join(f"{label:>12}" for label in LABELS) + f"{'lines':>9}\n")
+    for file in manifest.files:
+        for model, counts in file.counts.items():
+            cells = "".join(f"{counts.get(label, 0):>12,}" for label in LABELS)
+            sys.stdout.write(f"{file.name:<17} {model:<20}{cells}{sum(counts.values()):>9,}\n")
+    if manifest.split_at:
+        gap = f"{manifest.purge_gap_s / 60:,.0f} min"
+        sys.stdout.write(f"split at {manifest.split_at}; {manifest.purged:,} purged in the {gap} before it\n")

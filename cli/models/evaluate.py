@@ -1,0 +1,94 @@
+"""`quorum models train evaluate`: measures a trained model on examples that it has never seen."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.cli.models.takes import Takes, parse_takes
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from quorum.learning.card import Metric
+    from quorum.learning.data.examples import Kind
+    from quorum.learning.evaluation.evaluate import Evaluation
+    from quorum.learning.evaluation.scores import Table
+
+TITLES = {
+    "headline": "Held-out headlines; lead: the first model's macro_f1 minus this voter's",
+    "outcome": "Later prices; lead: the first model's profit_bps per question, after costs, minus this voter's",
+    "teacher": "The teacher's later votes; lead: the first model's accuracy minus this voter's",
+    "distillation": "Distillation",
+    "serving": "Serving",
+}
+SCORES_PER_BLOCK = 4
+WHOLE_FROM = 20
+"""Scores of this size are printed without decimals."""
+
+
+def evaluate(
+    model: Annotated[Path, typer.Argument(help="Folder of a trained model.")],
+    data: Annotated[Path, typer.Option(help="Folder from `quorum models train data`; its test split is used.")],
+    beside: Annotated[
+        list[Path] | None, typer.Option(help="Another model to compare, such as the untrained one.")
+    ] = None,
+    take: Takes = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print evaluation.json instead of the tables.")] = False,
+) -> None:
+    """Measure a model before it votes, as llama.cpp serves it.
+
+    The offline voters, always HOLD and the majority class answer the same questions. Every score has a 95 % interval;
+    those of leads are paired. The model's scores go on its card, and all of them into evaluation.json beside it.
+
+    Example: quorum models train evaluate runs/model --data runs/examples --beside runs/untrained
+    """
+    evaluate_and_print([model, *(beside or ())], data, parse_takes(take), as_json=as_json)
+
+
+def evaluate_and_print(
+    folders: Sequence[Path], data: Path, most: Mapping[Kind, int], *, as_json: bool = False
+) -> Evaluation:
+    """Measure the first model beside the others, with a progress bar."""
+    import msgspec
+
+    from quorum.cli.console import Bar
+    from quorum.learning.evaluation.evaluate import evaluate as measure
+
+    with Bar() as bar:
+        task = bar.add_task("asking", total=None)
+        found = measure(folders, data, most, lambda done, total: bar.update(task, completed=done, total=total))
+    if as_json:
+        sys.stdout.write(msgspec.json.encode(found).decode() + "\n")
+        return found
+    for name, table in found.tables.items():
+        sys.stdout.write(f"{TITLES[name]}\n{table_text(table)}")
+    sys.stdout.writelines(f"{caution}\n" for caution in found.cautions)
+    return found
+
+
+def table_text(table: Table) -> str:
+    """Return a table in blocks of a few scores. A score that was measured on fewer cases than the rest says so."""
+    scores = list(dict.fromkeys(score for row in table.values() for score in row))
+    cases, width = max(metric.count for row in table.values() for metric in row.values()), max(map(len, table)) + 2
+    lines = []
+    for start in range(0, len(scores), SCORES_PER_BLOCK):
+        block = scores[start : start + SCORES_PER_BLOCK]
+        rows = {f"{cases:,} cases": block} | {
+            name: [_cell(row[score], cases) if score in row else "" for score in block] for name, row in table.items()
+        }
+        widths = [max(map(len, column)) + 2 for column in zip(*rows.values(), strict=True)]
+        for name, cells in rows.items():
+            lines.append((name.ljust(max(width, 14)) + "".join(map(str.ljust, cells, widths))).rstrip())
+        lines.append("")
+    return "\n".join(lines) + "\n"
+
+
+def _cell(metric: Metric, cases: int) -> str:
+    value, low, high = (
+        f"{each:z.{0 if metric.high >= WHOLE_FROM else 3}f}" for each in (metric.value, metric.low, metric.high)
+    )
+    return f"{value} [{low}, {high}]" + ("" if metric.count == cases else f" of {metric.count:,}")

@@ -1,0 +1,70 @@
+"""`quorum models train data`: turns runs and labeled texts into examples."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from quorum.cli.span import parse_span, parse_time
+from quorum.schemas.errors import BookError
+
+MS_PER_MIN = 60_000
+WEEK_MIN = 7 * 24 * 60
+
+
+def data(
+    out: Annotated[Path, typer.Option(help="New folder for the examples.")],
+    runs: Annotated[list[Path] | None, typer.Argument(metavar="[RUN]...", help="Runs with a full log.")] = None,
+    labeled: Annotated[
+        list[Path] | None,
+        typer.Option(help='JSON lines such as {"text": "…", "label": "bullish"}; also bearish and neutral.'),
+    ] = None,
+    labeled_until: Annotated[
+        str | None, typer.Option(help="Date by which all those texts were written, UTC. Required with --labeled.")
+    ] = None,
+    teacher: Annotated[str, typer.Option(help="Learn this model's recorded answers instead of the outcomes.")] = "",
+    horizon_min: Annotated[int, typer.Option(min=1, max=WEEK_MIN, help="How far ahead a vote looks.")] = 60,
+    validation_from: Annotated[str | None, typer.Option(help="Start of the validation period, UTC.")] = None,
+    test_from: Annotated[
+        str | None, typer.Option(help="Start of the test period. By default, each period has a tenth of the examples.")
+    ] = None,
+) -> None:
+    """Make training examples from runs and labeled texts.
+
+    A run gives its questions, each answered by the action that would have paid after costs; explanations of its trades
+    and risk decisions; and smart-money concepts on its bars. Examples are split by time into training, validation and
+    test. No outcome, prompt or similar text is on both sides of a split. To learn from a lake, replay it first.
+
+    Example: quorum models train data runs/btc --out runs/examples
+    """
+    from quorum.cli.console import Bar
+    from quorum.learning.data.build import Recipe, build_examples
+    from quorum.learning.data.examples import KINDS, SPLITS
+    from quorum.replay import formats
+
+    if not runs and not labeled:
+        raise BookError("there is nothing to learn from; name a run, or a file with --labeled")
+    if labeled and labeled_until is None:
+        raise BookError("--labeled needs --labeled-until, so that a backtest can tell whether it looks ahead")
+    first, second = parse_span(validation_from, test_from, ("--validation-from", "--test-from"))
+    if (first is None) != (second is None):
+        raise BookError("set both --validation-from and --test-from, or neither")
+    starts = None if first is None or second is None else (first, second)
+    recipe = Recipe(
+        runs or (), labeled or (), parse_time(labeled_until) or 0, teacher, horizon_min * MS_PER_MIN, starts
+    )
+    with Bar() as bar:
+        task = bar.add_task("reading", total=len(recipe.runs) + len(recipe.labeled) + 1)
+        manifest = build_examples(recipe, out, lambda: bar.advance(task))
+    counts = manifest.counts
+    lines = [f"{'kind':<12}" + "".join(f"{split:>12}" for split in SPLITS)]
+    kinds = [kind for kind in KINDS if any(kind in each for each in counts.values())]
+    lines += [f"{kind:<12}" + "".join(f"{counts[split].get(kind, 0):>12,}" for split in SPLITS) for kind in kinds]
+    if manifest.test_from:
+        begin = map(formats.moment, (manifest.validation_from, manifest.test_from))
+        lines.append("validation from {}, test from {} UTC".format(*begin))
+    lines += [f"dropped {count:,}: {reason}" for reason, count in manifest.dropped.items()]
+    sys.stdout.write("\n".join([*lines, f"{out}\n"]))

@@ -1,0 +1,183 @@
+"""Registers trained models as versions, puts them on trial in a book, and promotes or demotes them."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, envelope, send
+from quorum.cli.options import AsJson
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from quorum.replay.report.rollout import Status
+
+REGISTRY = typer.Option(help="Folder of the registered versions.", metavar="DIR")
+VERSION = typer.Argument(metavar="VERSION", help="A name that `quorum models list` shows.")
+MODEL = typer.Argument(metavar="MODEL", help="A name from the book's rollout.candidates.")
+DEFAULT_REGISTRY = Path("registry")
+
+
+def add_version(
+    trained: Annotated[Path, typer.Argument(metavar="DIR", help="Folder of a trained and evaluated model.")],
+    name: Annotated[str, typer.Option(help="Start of the version's name; its digest follows.")] = "own",
+    registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
+) -> None:
+    """Keep a trained model as a version that never changes.
+
+    Example: quorum models register models/smol --name smol
+    """
+    from quorum.learning import registry as versions
+
+    sys.stdout.write(f"{versions.register(registry, trained, name).name}\n")
+
+
+def print_versions(registry: Path) -> None:
+    """Print the versions, oldest first, and check their digests."""
+    from quorum.learning.registry import names, version
+    from quorum.replay.formats import day
+
+    for name in names(registry):
+        card = version(registry, name).card
+        sys.stdout.write(f"{name}  {card.base}, trained on data until {day(card.data_until)}\n")
+    if not names(registry):
+        sys.stdout.write(f"{registry} has no versions; `quorum models register DIR` adds one\n")
+
+
+def print_version(registry: Path, name: str) -> None:
+    """Print a version's digest, data, code, seed and metrics."""
+    from quorum.learning.registry import version
+    from quorum.replay.formats import moment
+
+    card = version(registry, name).card
+    facts = {
+        "file": f"{card.file}, sha256 {card.sha256}",
+        "base": card.base,
+        "data": f"until {moment(card.data_until)} UTC, sha256 {card.data_sha256}",
+        "code": f"quorum {card.software.version}, sha256 {card.software.code_sha256}",
+        "seed": str(card.seed),
+        "settings": ", ".join(f"{key} {value}" for key, value in card.settings.items()),
+    }
+    for key, each in card.metrics.items():
+        facts[key] = f"{each.value:.4g} ({each.low:.4g} to {each.high:.4g}) in {each.count:,} cases"
+    width = max(map(len, facts))
+    sys.stdout.write(f"{name}\n" + "".join(f"  {key:{width}}  {text}\n" for key, text in facts.items()))
+
+
+def accept(
+    name: Annotated[str, VERSION],
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book to edit.")],
+    replaces: Annotated[str, typer.Option(help="The voter whose seat it may earn.", metavar="MODEL")],
+    registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
+) -> None:
+    """Add a version to a book's file, as a candidate in shadow mode.
+
+    It will be asked and measured, but has no vote until it is promoted. A live book changes only when you apply the
+    file.
+
+    Example: quorum models accept smol-3fa9c2d1 btc.yaml --replaces finance
+    """
+    from quorum.cli.models.candidate import add_candidate
+    from quorum.learning.registry import version
+
+    add_candidate(book, version(registry, name), replaces)
+    sys.stdout.write(
+        f"{book}: {name} is a candidate for the seat of {replaces}; backtest the book, or start the trial with"
+        f" `quorum books apply {book}`\n"
+    )
+
+
+def status(
+    book: Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, or a run's path, such as ./run.")],
+    as_json: AsJson = False,
+) -> None:
+    """Show each candidate's stage and record, and what keeps it from a promotion.
+
+    Example: quorum models status btc
+    """
+    from quorum.cli.lessons.sources import is_path
+    from quorum.cli.output import print_json
+
+    if not is_path(book) and Path(book).is_dir():
+        sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
+    found = _of_run(Path(book)) if is_path(book) else _of_live(book)
+    if not found:
+        raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/training.md)")
+    if as_json:
+        print_json(found)
+    else:
+        sys.stdout.writelines("\n  ".join(each.lines()) + "\n" for each in found)
+
+
+def _of_run(folder: Path) -> list[Status]:
+    from quorum.replay.report.rollout import read_candidates
+    from quorum.replay.rundir import open_run
+
+    run = open_run(folder)
+    return [each.status for each in read_candidates(run, run.book())]
+
+
+def _of_live(name: str) -> list[Status]:
+    from quorum.agents.rollout.agent import successor_of
+    from quorum.cli.cluster import cluster, loaded_registry, running_book
+    from quorum.replay.report.rollout import Status
+    from quorum.streams.ops.changes import present_state
+
+    kafka = cluster()
+    running_book(loaded_registry(kafka), name)
+    desk = present_state(kafka, name).running.desk
+    if desk is None:
+        return []
+    trials = desk.rollout.state.trials
+    full = {model for model, trial in trials.items() if trial.stage == "full"}
+    return [
+        Status(
+            model=model,
+            incumbent=desk.rollout.incumbent(model),
+            stage=trial.stage,
+            standing=trial.record.standing(),
+            objection=desk.rollout.objection(model),
+            successor=successor_of(desk.book, model, full),
+        )
+        for model, trial in trials.items()
+    ]
+
+
+def promote(
+    book: Annotated[str, BOOK],
+    model: Annotated[str, MODEL],
+    reason: Annotated[str, REASON] = "",
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 10.0,
+) -> None:
+    """Move a candidate from shadow mode to a share of the questions, or on to a full vote.
+
+    The book refuses, and says why, unless the candidate's measured accuracy allows it. Exit codes: those of `quorum
+    control pause`.
+
+    Example: quorum models promote btc smol-3fa9c2d1 --reason "six weeks in shadow mode"
+    """
+    from quorum.schemas.events.rollout import PromotionRequested
+
+    send(PromotionRequested(**envelope(book, "promote", operator), model=model, reason=reason), wait_s)
+
+
+def demote(
+    book: Annotated[str, BOOK],
+    model: Annotated[str, MODEL],
+    reason: Annotated[str, REASON] = "",
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 10.0,
+) -> None:
+    """Return a candidate to shadow mode at once.
+
+    Signals that it supported end. Open positions stay, with their stops.
+
+    Example: quorum models demote btc smol-3fa9c2d1 --reason "answers look odd"
+    """
+    from quorum.schemas.events.rollout import DemotionRequested
+
+    send(DemotionRequested(**envelope(book, "demote", operator), model=model, reason=reason), wait_s)

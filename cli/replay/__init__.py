@@ -1,1 +1,0 @@
-"""Commands that replay books, compare settings and explain decisions."""

@@ -27,7 +27,7 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
     "lake": ("the lake is behind", "lake"),
     "venue": ("orders do not reach the venue", "runbook/no-venue"),
     "broker": ("Kafka is unreachable", "runbook/no-kafka"),
-    "channel": ("alerts are not delivered", "alerts"),
+    "channel": ("alerts are not delivered", "operations"),
     "other": ("alert", ""),
 }
 """Headline of each kind of alert, and the page in docs/ that says what to do."""

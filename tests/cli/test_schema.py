@@ -184,7 +184,7 @@ def test_commands_in_the_producer_guide_print_what_it_shows(tmp_path: Path, monk
         *shell, check = commands.splitlines()
         for line in shell:
             subprocess.run(["/bin/sh", "-c", line.replace("python3", sys.executable)], check=True)
-        assert check.startswith("quorum schema check ")
+        assert check.startswith("quorum data schema --validate ")
         result = run("check", check.rpartition(" ")[2])
         assert result.stderr + result.stdout == shown
         assert result.exit_code == ("0 are refused" not in shown)

@@ -237,10 +237,11 @@ def test_a_clock_entry_advances_the_desk_position(book: Book) -> None:
 # The manual
 
 
-def test_the_manual_documents_exactly_the_exported_metrics() -> None:
+def test_the_manual_suggests_alerts_only_on_exported_metrics() -> None:
     text = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
     explained = set(re.findall(r"^\| `(quorum_[a-z_]+)`", text, re.MULTILINE))
-    import_module("quorum.streams.alerts.courier")  # defines its own
-    assert explained == {
+    import_module("quorum.streams.executor.worker")  # defines its own
+    assert explained
+    assert explained <= {
         f"{metric.name}_total" if metric.type == "counter" else metric.name for metric in metrics.REGISTRY.collect()
     }

@@ -29,10 +29,7 @@ from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener
 
 PAGE = (ROOT / "docs/venues.md").read_text("utf-8")
-
-
-def example(language: str, url: str) -> str:
-    return PAGE.split(f"```{language}\n")[1].split("```")[0].replace("http://127.0.0.1:8700", url)
+DEFAULT_URL = "http://127.0.0.1:8700"
 
 
 def simulation_of(exchange: str, clock: Clock, seed: int = 0) -> Simulation:
@@ -52,7 +49,7 @@ def test_the_documented_bot_buys_twice(capsys: pytest.CaptureFixture[str], monke
     monkeypatch.setattr(ccxt.binance, "nonce", lambda _: clock() // 1_000_000)
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     with serve(simulation_of("binance", clock).answer) as url:
-        exec(example("python", url), {})
+        exec(PAGE.split("```python\n")[1].split("```", maxsplit=1)[0].replace(DEFAULT_URL, url), {})
     assert capsys.readouterr().out == "0.02\n"
     assert [name for name in (*FAULTS, *DIALECTS) if f"`{name}`" not in PAGE] == []
 
@@ -71,7 +68,7 @@ def test_the_command_serves_the_markets_that_it_is_given() -> None:
             process.kill()
 
 
-def test_the_documented_feed_gets_trades_quotes_and_bars() -> None:
+def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
     clock = Clock()
     simulation = simulation_of("binance", clock)
 
@@ -82,7 +79,9 @@ def test_the_documented_feed_gets_trades_quotes_and_bars() -> None:
         return simulation.answer(request)
 
     async def listen(url: str) -> None:
-        settings = msgspec.convert(yaml.safe_load(example("yaml", url)) | {"poll_s": 0.05}, ExchangeFeed)
+        feeds = yaml.safe_load((ROOT / "examples/venue/feeds.yaml").read_text("utf-8").replace(DEFAULT_URL, url))
+        changes = {"tell": ["trades", "quotes", "bars"], "poll_s": 0.05}
+        settings = msgspec.convert(feeds["feeds"]["sim"] | changes, ExchangeFeed)
         listener = Listener(Exchange("local", settings))
         listener.sink._now = clock
         async with listener.running() as task:

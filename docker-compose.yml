@@ -89,23 +89,23 @@ services:
 
   sequencer:
     <<: *worker
-    command: [worker, sequencer, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, sequencer-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, sequencer, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, sequencer-1, --host, 0.0.0.0, --port, "9100"]
 
   desk:
     <<: *worker
-    command: [worker, desk, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, desk-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, desk, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, desk-1, --host, 0.0.0.0, --port, "9100"]
 
   gateway:
     <<: *worker
-    command: [worker, gateway, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, gateway-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, gateway, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, gateway-1, --host, 0.0.0.0, --port, "9100"]
 
   executor:
     <<: *worker
-    command: [worker, executor, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, executor-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, executor, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, executor-1, --host, 0.0.0.0, --port, "9100"]
 
   archiver:
     <<: *worker
-    command: [worker, archiver, --lake, "s3://quorum/lake", --worker, archiver-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, archiver, --lake, "s3://quorum/lake", --worker, archiver-1, --host, 0.0.0.0, --port, "9100"]
     environment:
       <<: [*environment, *key]
       AWS_ENDPOINT_URL_S3: http://store:8333
@@ -120,7 +120,7 @@ services:
   alerts:
     <<: *worker
     profiles: [alerts]
-    command: [worker, alerts, "/books/${QUORUM_ROUTES:-alerts.yaml}", --worker, alerts-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, alerts, "/books/${QUORUM_ROUTES:-alerts.yaml}", --worker, alerts-1, --host, 0.0.0.0, --port, "9100"]
     env_file: [{path: .env.alerts, required: false}]
     depends_on: [] # it reports a broker that does not start
 

@@ -1,6 +1,6 @@
 """Measure the cost of building bars in a Faust agent: `python -m benchmarks.bars [--bootstrap HOST:PORT]`.
 
-A plain confluent-kafka loop, `quorum worker bars` and a Faust agent that takes records one by one build the same bars
+A plain confluent-kafka loop, `quorum ops worker bars` and a Faust agent that takes single records build the same bars
 from the same ticks. Ticks/s come from the broker's timestamps of the bars, between 10 % and 90 % of the run, and mean
 little on a busy machine. The ratio compares ticks per second of the worker's processor time, from its first bar to its
 last. Programs take turns, and medians are printed.
@@ -40,7 +40,7 @@ FIRST_NS = 1_700_000_000 * NS_PER_S // NS_PER_MIN * NS_PER_MIN
 LOOP, ONE_BY_ONE = "a plain loop", "a Faust agent, record by record"
 PROGRAMS = {
     LOOP: ["-m", "benchmarks.bars", "--worker", "loop"],
-    "quorum worker bars": ["-m", "quorum.cli", "worker", "bars", "--from", "earliest"],
+    "quorum ops worker bars": ["-m", "quorum.cli", "ops", "worker", "bars", "--from", "earliest"],
     ONE_BY_ONE: ["-m", "benchmarks.bars", "--worker", "agent"],
 }
 

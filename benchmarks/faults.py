@@ -167,11 +167,11 @@ class Supervisor:
 
     def start(self, role: str) -> None:
         """Start the role's main worker under a fixed name, so that it keeps its partitions."""
-        self._workers[role] = self.session.start("worker", role, "--worker", f"{role}-0")
+        self._workers[role] = self.session.start("ops", "worker", role, "--worker", f"{role}-0")
 
     def join(self, role: str) -> subprocess.Popen[bytes]:
         """Start one more worker of a role, which is not restarted when it exits."""
-        return self.session.start("worker", role)
+        return self.session.start("ops", "worker", role)
 
     def kill(self, *roles: str) -> None:
         for role in roles:

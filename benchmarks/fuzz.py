@@ -145,11 +145,11 @@ class Fuzzing(VenueSession):
         path.write_text(yaml.safe_dump(routes | {"routes": [{"to": ["hook"], "books": [CALM], "kinds": ["other"]}]}))
         lake = "--lake", str(self.folder / "lake"), "--every", "5"
         live = ("live", "--worker=live", *lake, "--alerts", str(path))
-        self._roles = [self.start(*live), self.start("worker", "bars", "--worker=bars")]
+        self._roles = [self.start(*live), self.start("ops", "worker", "bars", "--worker=bars")]
         self.books = self.books[:1]  # forged events may retire the others, and `live` refuses a retired book
         if not self._only_live:
-            self._roles += [self.start("worker", "sentiment", "--worker=texts"), self.executor()]
-            self._roles.append(self._start_other("projector", "-m", "quorum.cli", "project", "postgres", self._dsn))
+            self._roles += [self.start("ops", "worker", "sentiment", "--worker=texts"), self.executor()]
+            self._roles.append(self._start_other("projector", "-m", "quorum.cli", "lake", "postgres", self._dsn))
             self._roles.append(self._start_other("api", "-m", "quorum.cli", "serve", "--live", f"--port={free_port()}"))
             self._roles.append(self._start_other("status", "-m", "quorum.cli", "status", TTY_COMPATIBLE="1"))
             self._roles.append(self._start_other("example", "examples/execute_orders.py", "example"))
@@ -246,15 +246,15 @@ class Fuzzing(VenueSession):
         self._until("the kill switch has worked", has_ended)
         self.result.commands += 1
         self.result.faults += [f"control kill: exit code {kill.returncode}"] if kill.returncode else []
-        self._command("letters", "list", "--newest=1000")
+        self._command("ops", "letters", "--newest=1000")
         self._stop_roles()
-        self._command("export", CALM, "--out", run)
+        self._command("books", "export", CALM, "--out", run)
         self._command("audit", run)
         if not self._only_live:
-            self._command("books", "list")
-            self._command("project", "postgres", self._dsn, "--once")
+            self._command("status", "--once")
+            self._command("lake", "postgres", self._dsn, "--once")
             self._command("lake", "verify", lake, "--deep")
-            self._command("restore", lake, "--namespace", f"restored.{self.kafka.namespace}")
+            self._command("lake", "restore", lake, "--namespace", f"restored.{self.kafka.namespace}")
 
     def _command(self, *arguments: str) -> None:
         done = self.command(*arguments)

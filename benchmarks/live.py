@@ -119,7 +119,7 @@ def peer_rate(kafka: Kafka, events: int, program: str) -> float:
 
 def quorum_rate(kafka: Kafka, events: int, book: Path) -> float:
     """Return the rate at which sequencer and desk process `events`."""
-    worker = ["-m", "quorum.cli", "worker"]
+    worker = ["-m", "quorum.cli", "ops", "worker"]
     name = load_book(book).name
     request_changes(kafka, [load_book(book)], "benchmark")
     with running(kafka, [*worker, "sequencer", "--from", "earliest"], [*worker, "desk", "--from", "earliest"]):
@@ -157,7 +157,7 @@ def follow(
 
 def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float) -> Latencies:
     """Send load at a steady rate, with bars in between that each cause an order, and measure."""
-    worker = ["-m", "quorum.cli", "worker"]
+    worker = ["-m", "quorum.cli", "ops", "worker"]
     start = ["--from", "earliest"]
     request_changes(kafka, [load_book(book)], "benchmark")
     with running(kafka, *([*worker, role, *start] for role in ROLES)) as pids:

@@ -41,23 +41,23 @@ PANELS = {
         "strategy": Entry("book.strategy:commands", "List the built-in rules; check and trust your own."),
     },
     "Data": {
-        "import": Entry("", "Import your market data or texts into an archive."),
-        "data": Entry("", "Download, check and query data; show event schemas."),
-        "lake": Entry("", "Maintain the permanent copy of all topics."),
+        "import": Entry("data.importing:import_", "Import your market data or texts into an archive."),
+        "data": Entry("data.commands:commands", "Download, check and query data; show event schemas."),
+        "lake": Entry("lake:commands", "Maintain the permanent copy of all topics."),
     },
     "Models": {
         "models": Entry("models.commands:commands", "Test, record, train and promote the models that vote."),
     },
     "Live": {
-        "live": Entry("", "Trade live, on paper or at a venue."),
-        "status": Entry("", "Show state, equity, positions and alerts of running books."),
-        "books": Entry("", "Start, change, export or retire running books."),
-        "control": Entry("", "Pause, resume or kill a book; approve what waits for you."),
-        "venue": Entry("", "Simulate an exchange; check or reconcile an account."),
+        "live": Entry("live.live:live", "Trade live, on paper or at a venue."),
+        "status": Entry("live.status:status", "Show state, equity, positions and alerts of running books."),
+        "books": Entry("live.books:commands", "Start, change, export or retire running books."),
+        "control": Entry("live.control:commands", "Pause, resume or kill a book; approve what waits for you."),
+        "venue": Entry("venue.commands:commands", "Simulate an exchange; check or reconcile an account."),
     },
     "Tools": {
         "serve": Entry("serve:serve", "Explore runs and live books in a browser, and serve the API."),
-        "ops": Entry("", "Run a deployment: workers, access, alerts, drills, MCP."),
+        "ops": Entry("ops.commands:commands", "Run a deployment: workers, access, alerts, drills, MCP."),
     },
 }
 COMMANDS = {name: entry for panel in PANELS.values() for name, entry in panel.items()}
@@ -75,12 +75,8 @@ class Root(TyperGroup):
     def get_command(self, ctx: Context, cmd_name: str) -> Command | None:
         """Return a command, importing its module at the first use, or None if there is none of that name."""
         name = ALIASES.get(cmd_name, cmd_name)
-        if name not in self.commands and name in COMMANDS and COMMANDS[name].target:
+        if name not in self.commands and name in COMMANDS:
             self.commands[name] = _load(name)
-        if name not in self.commands:
-            from quorum.cli.unmerged import unmerged
-
-            return unmerged().get(name)
         return self.commands.get(name)
 
     def resolve_command(self, ctx: Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:

@@ -31,8 +31,8 @@ def serve(
 ) -> None:
     """Explore runs and live books in a browser, and serve the API.
 
-    Prints a link that logs one browser in. `quorum token link` prints another, and `quorum token new` a token for a
-    program. The API is described at /docs.
+    Prints a link that logs one browser in. `quorum ops token --link` prints another, and `quorum ops token NAME`
+    a token for a program. The API is described at /docs.
 
     Example: quorum serve out/demo/run
 
@@ -62,7 +62,7 @@ def serve(
             sys.stdout.write(f"Open {link}\nThe link works once. Ctrl-C stops the server. For another link, run: ")
         else:  # whoever reads the log could use the link
             sys.stdout.write(f"Serving {address}\nTo log in, run: ")
-        sys.stdout.write(f"quorum token link --url {address}\n")
+        sys.stdout.write(f"quorum ops token --link --url {address}\n")
         if live:
             sys.stdout.write(f"Pages open once the last {history} h have been read from Kafka.\n")
         sys.stdout.flush()

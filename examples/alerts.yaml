@@ -1,7 +1,7 @@
 # Where alerts go (docs/operations.md). Secrets stay in the environment variables that this file names.
-# See the routes: quorum alerts routes examples/alerts.yaml
-# Try them:       quorum alerts test examples/alerts.yaml
-# Deliver alerts: quorum worker alerts examples/alerts.yaml
+# See the routes: quorum ops alerts examples/alerts.yaml
+# Try them:       quorum ops alerts examples/alerts.yaml --test
+# Deliver alerts: quorum ops worker alerts examples/alerts.yaml
 
 channels:
   team: {kind: slack, url_env: QUORUM_ALERT_SLACK_URL}

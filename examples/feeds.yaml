@@ -1,4 +1,4 @@
-# What `quorum worker feed NAME --feeds examples/feeds.yaml` can run; see docs/feeds.md.
+# What `quorum ops worker feed NAME --feeds examples/feeds.yaml` can run; see docs/feeds.md.
 feeds:
   binance:
     kind: exchange

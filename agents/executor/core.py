@@ -1,6 +1,6 @@
 """The executor's step: `step(state, input) -> state, events, commands`.
 
-    a request  is noted                                                       ledger.py
+    a request  is noted                                                       log.py
     an answer  becomes events                                                 reports.py, trades.py, reconcile.py,
                                                                               markets.py
     a tick     compares what should be at the venue with what is,             protection.py, entries.py
@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
 from quorum.agents.agent import NEVER
-from quorum.agents.executor import entries, ledger, markets, protection, reconcile, reports, trades
+from quorum.agents.executor import entries, log, markets, protection, reconcile, reports, trades
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -62,9 +62,9 @@ def restore(
                 continue
             applied.add((type(event), event.id))
             if isinstance(event, m.Request):
-                ledger.take(state, event)
+                log.take(state, event)
             else:
-                ledger.apply(state, event)
+                log.apply(state, event)
     return state
 
 
@@ -81,7 +81,7 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
         elif isinstance(given, m.Kill):
             state.killed_at = max(state.killed_at, given.at)
         else:
-            ledger.take(state, given)
+            log.take(state, given)
     events, state.outbox = state.outbox, []
     return state, events, commands
 
@@ -92,13 +92,13 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
 def _on_tick(state: State) -> list[m.Command]:
     if not state.started_at:
         state.started_at = state.markets_read_at = state.now
-    ledger.turn_day(state, state.now)
+    log.turn_day(state, state.now)
     if not state.round and state.now >= state.reconcile_at:
         state.round = reconcile.reads(state)
     wishes = [Wish(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
     wishes.append(markets.wish(state))
     for order in list(state.strays.values()):
-        ledger.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
+        log.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
     for line in state.lines.values():
         if line.unbooked:  # a trade may have waited long enough
             trades.book_trades(state, line)
@@ -125,7 +125,7 @@ def _settle(state: State, line: Line) -> None:
     protection.obey_kill(state, line)
     for order in list(line.orders.values()):
         if _is_over(state, order) and not line.placed(order):
-            ledger.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
+            log.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
     protection.settle(state, line)
     entries.settle(state, line)
 
@@ -189,7 +189,7 @@ def _place(state: State, drafts: list[Draft]) -> m.Place:
     line = state.lines[drafts[0].order.request.instrument]
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
         request = draft.order.request
-        ledger.write(
+        log.write(
             state,
             PlacementStarted,
             name,
@@ -211,7 +211,7 @@ def _cancel(state: State, placed: Placed) -> m.Cancel:
     """Record a cancel, so that an executor that has been replaced cannot start one. It ends both legs of an OCO."""
     for leg in (placed, state.lines[placed.placement.instrument].live.get(placed.partner)):
         if leg:
-            ledger.signal(state, leg, "cancel")
+            log.signal(state, leg, "cancel")
             leg.find_at = 0
     return m.Cancel(placed.placement, placed.venue_orders[-1] if placed.venue_orders else "")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.executor.ledger import end
+from quorum.agents.executor.log import end
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.protection import KEPT, has_passed
 from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, Backoff, Line, Order, State

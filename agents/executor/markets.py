@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.agents.executor.ledger import end, report, write
+from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.state import RECONCILE_NS, RULES_NS, Difference, Line, State
 from quorum.agents.executor.wishes import Rank, Wish

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.executor.ledger import accept, end, report, write
+from quorum.agents.executor.log import accept, end, report, write
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import (
     CLOSE_BY_HAND,

@@ -13,7 +13,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.executor.ledger import margined_cost, report, write
+from quorum.agents.executor.log import margined_cost, report, write
 from quorum.agents.executor.markets import trouble
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
 from quorum.agents.executor.state import (

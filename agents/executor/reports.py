@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from quorum.agents.agent import NEVER
-from quorum.agents.executor.ledger import accept, end, signal
+from quorum.agents.executor.log import accept, end, signal
 from quorum.agents.executor.messages import Find
 from quorum.agents.executor.state import (
     MAX_FAILURES,

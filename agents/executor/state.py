@@ -1,6 +1,6 @@
 """What the executor knows. Times are in ns by the local clock.
 
-In each record, the first group of fields follows from the log and changes only in `ledger.py`. The second group holds
+In each record, the first group of fields follows from the log and changes only in `log.py`. The second group holds
 timers and what the venue last said. A restart loses these, and their defaults mean "ask now".
 """
 

@@ -12,7 +12,7 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.agents.executor.ledger import report, signal, write
+from quorum.agents.executor.log import report, signal, write
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import OVERLAP_NS, POLL_NS, Difference, Line, Placed, Sighting, State, covered, sealed
 from quorum.agents.rules.money import COST_STEP, ZERO, plain, quantize, total

@@ -156,7 +156,7 @@ class Lessons(Agent[LessonsState]):
             if self._settings.trust:
                 yield self._apply(cause, proposal.id)
             fate = "is in force" if self._settings.trust else "waits for approval"
-            text = f"a lesson against {name_of(conditions)} {fate}; see `quorum lessons show {self.book.name}`"
+            text = f"a lesson against {name_of(conditions)} {fate}; see `quorum control pending {self.book.name}`"
             yield self.emit(AlertRaised, cause, severity="info", text=text)
 
     # Operators

@@ -65,7 +65,7 @@ async def connect(url: str, token: str, *, trading: bool) -> AsyncIterator[Api]:
     ) as http:
         api = Api(http, url.rstrip("/"))
         scopes = (await api.get("/me"))["scopes"]
-        advice = f"make one with `quorum token new NAME --scope {'propose' if trading else 'replay'}`"
+        advice = f"make one with `quorum ops token NAME --scope {'propose' if trading else 'replay'}`"
         if "operate" in scopes:
             raise QuorumError(f"the token for {url} has the scope operate, which no model may hold; {advice}")
         if trading and "propose" not in scopes:

@@ -17,7 +17,7 @@ DESCRIPTION = """\
 Reads the logs of finished runs and live books, and sends commands to live books.
 
 Times are integers: nanoseconds since 1970, UTC. Money is a decimal string. `seq` is a position in a book's journal.
-Programs send a bearer token from `quorum token new`. This page uses your login, and its commands are real.
+Programs send a bearer token from `quorum ops token NAME`. This page uses your login, and its commands are real.
 """
 router = APIRouter(include_in_schema=False)
 _files = StaticFiles(directory=Path(__file__).with_name("static"))

@@ -60,7 +60,7 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
-    """A record that was refused. `quorum letters` has all of its bytes."""
+    """A record that was refused. `quorum ops letters` has all of its bytes."""
 
     at: int
     position: str

@@ -137,14 +137,16 @@ class Guard:
                 raise HTTPException(HTTPStatus.SEE_OTHER, "log in first", {"location": "/login"})
             raise HTTPException(
                 HTTPStatus.UNAUTHORIZED,
-                "no valid login or token; run `quorum token link` for a browser, or `quorum token new` for a program",
+                "no valid login or token; run `quorum ops token --link` for a browser, or `quorum ops token NAME`"
+                " for a program",
                 {"www-authenticate": "Bearer"},
             )
         # Programs on other ports of this host receive the cookie too, but they cannot read the page's proof.
         needs_proof = kind == "session" and not _is_read(request)
         if needs_proof and not hmac.compare_digest(digest(request.headers.get(PROOF, "")), caller.proof):
             raise HTTPException(
-                HTTPStatus.FORBIDDEN, "the X-Quorum-Proof header of this login is missing; run `quorum token link`"
+                HTTPStatus.FORBIDDEN,
+                "the X-Quorum-Proof header of this login is missing; run `quorum ops token --link`",
             )
         return replace(caller, scopes=caller.scopes & self._access.scopes)
 

@@ -19,7 +19,7 @@ async function logIn() {
 
 function explain(sentence) {
   document.getElementById("status").textContent = sentence;
-  document.getElementById("command").textContent = `quorum token link --url ${location.origin}`;
+  document.getElementById("command").textContent = `quorum ops token --link --url ${location.origin}`;
   document.getElementById("help").hidden = false;
 }
 

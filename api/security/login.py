@@ -43,7 +43,9 @@ async def log_in(request: Request, secret: Annotated[str, Body(embed=True)]) -> 
     access: Access = request.app.state.access
     link = access.credentials.find("link", secret)
     if link is None or not access.credentials.discard(secret):
-        raise HTTPException(HTTPStatus.UNAUTHORIZED, "this link has been used or has expired; run `quorum token link`")
+        raise HTTPException(
+            HTTPStatus.UNAUTHORIZED, "this link has been used or has expired; run `quorum ops token --link`"
+        )
     proof = secrets.token_urlsafe(32)
     scopes = link.scopes & access.scopes
     session = access.credentials.issue("session", link.name, scopes, SESSION_S, link.signs_as, digest(proof))

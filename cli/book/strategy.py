@@ -152,8 +152,8 @@ def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Eve
 def trust(files: Annotated[list[Path], typer.Argument(help="Python files that you have read.")]) -> None:
     """Let live workers on this machine run these files, exactly as they are now.
 
-    `quorum live`, `quorum worker` and `quorum books apply` trust the files of the books that you give them. Run this on
-    the other machines of a cluster before you apply a changed file.
+    `quorum live`, `quorum ops worker` and `quorum books apply` trust the files of the books that you give them. Run
+    this on the other machines of a cluster before you apply a changed file.
 
     Example: quorum strategy trust rsi.py
     """

@@ -21,32 +21,6 @@ if TYPE_CHECKING:
     from quorum.connectors.importers.report import Report
     from quorum.connectors.importers.settings import Settings
 
-EXAMPLES = """
-\b
-Bars, with the usual column names or your own:
-  quorum import bars btc_1m.parquet --instrument BTC/USD@bitfinex --into archive
-  quorum import bars eth.csv.gz --instrument ETH/USD@kraken --into archive \\
-    --interval 1h --map ts=Opened --tz Europe/Paris
-
-\b
-A folder of bars, where AAPL.csv becomes AAPL/USD@us:
-  quorum import bars prices --instrument "{file}/USD@us" --into archive
-
-\b
-Trades and quotes, from a LEAN zip or a raw recording:
-  quorum import ticks equity/usa/tick/spy/20131007_trade.zip \\
-    --instrument SPY/USD@us --into archive
-  quorum import ticks futures.raw.gz --instrument BTC/USDT@binance-perp --into archive
-
-\b
-Funding rates of a perpetual, as fractions (0.0001 is 0.01 %):
-  quorum import funding rates.csv --instrument BTC/USDT:USDT@binance --into archive
-
-\b
-Texts; use --check to see the report without writing anything:
-  quorum import tweets tweets.jsonl.gz --key BTC --source some_account --into archive --check
-  quorum import news news.jsonl --key BTC --into archive --json
-"""
 INTERRUPTED = 130
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
@@ -62,11 +36,6 @@ ClockSkew = Annotated[
     str,
     typer.Option(help="Milliseconds to add to receive times; auto measures how far the recorder's clock was behind."),
 ]
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("import", epilog=EXAMPLES)(import_)
 
 
 def import_(
@@ -112,6 +81,31 @@ def import_(
     archive's `_reports` folder. Importing a file again replaces its earlier import. All files of one command should
     come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
     many rows or mix symbols, or if an option has no effect.
+
+    \b
+    Bars, with the usual column names or your own:
+      quorum import bars btc_1m.parquet --instrument BTC/USD@bitfinex --into archive
+      quorum import bars eth.csv.gz --instrument ETH/USD@kraken --into archive \\
+        --interval 1h --map ts=Opened --tz Europe/Paris
+
+    \b
+    A folder of bars, where AAPL.csv becomes AAPL/USD@us:
+      quorum import bars prices --instrument "{file}/USD@us" --into archive
+
+    \b
+    Trades and quotes, from a LEAN zip or a raw recording:
+      quorum import ticks equity/usa/tick/spy/20131007_trade.zip \\
+        --instrument SPY/USD@us --into archive
+      quorum import ticks futures.raw.gz --instrument BTC/USDT@binance-perp --into archive
+
+    \b
+    Funding rates of a perpetual, as fractions (0.0001 is 0.01 %):
+      quorum import funding rates.csv --instrument BTC/USDT:USDT@binance --into archive
+
+    \b
+    Texts; use --check to see the report without writing anything:
+      quorum import tweets tweets.jsonl.gz --key BTC --source some_account --into archive --check
+      quorum import news news.jsonl --key BTC --into archive --json
     """
     from quorum.cli.span import parse_time
     from quorum.connectors.importers.settings import Settings, parse_interval
@@ -215,6 +209,7 @@ def _warnings(reports: list[Report]) -> Iterator[str]:
 def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
     """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
     from quorum.cli.data.data import mixed_lengths
+
     from quorum.connectors.importers.earlier import PreviousImports
 
     keys = {key for report in reports if report.kind == "bars" and report.files for key in report.keys}

@@ -1,4 +1,4 @@
-"""`quorum schema`: exports the JSON Schemas of all events, prints one, and validates a producer's events."""
+"""`quorum data schema`: prints or writes the JSON Schemas of events, and validates a producer's events."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from typing import Annotated
 
 import typer
 
+from quorum.cli.options import refuse_options
 from quorum.cli.output import json_text
 from quorum.schemas.errors import ArchiveError, QuorumError, RefusedError
 
@@ -23,30 +24,52 @@ SHOWN_REFUSALS = 50
 """Maximum number of refusals printed; the rest are counted."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands."""
-    group = typer.Typer(name="schema", help="Export and show event schemas; validate events.", no_args_is_help=True)
-    group.command("export")(export)
-    group.command("show")(show)
-    group.command("check")(check)
-    app.add_typer(group)
-
-
-def export(
-    out: Annotated[Path, typer.Option(help="Folder for schemas/*.json.")] = Path("docs"),
-    check: Annotated[bool, typer.Option("--check", help="Write nothing; exit 1 if a file is out of date.")] = False,
+def schema(
+    ctx: typer.Context,
+    event: Annotated[str, typer.Argument(metavar="[EVENT]", help="An event's name; omit it to list them.")] = "",
+    validate: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Validate JSON lines, one event per line; may be gzipped (.gz).")
+    ] = None,
+    out: Annotated[Path | None, typer.Option(metavar="DIR", help="Write all schemas to DIR/schemas/.")] = None,
+    check: Annotated[
+        bool, typer.Option("--check", help="With --out: write nothing, and exit 1 if a file is out of date.")
+    ] = False,
 ) -> None:
-    """Write the JSON Schema of every event.
+    """Print an event's JSON Schema, or validate a file of events.
 
-    Example: quorum schema export --out docs
+    --validate checks types, bounds, unknown fields and times, which must not be in the future, as Quorum's readers do.
+    Each refusal names line, event, field and reason. It exits with 1 if any event is refused.
+
+    \b
+    Examples:
+      quorum data schema BarClosed
+      quorum data schema --validate events.jsonl
+      quorum data schema --out docs
     """
+    if sum(map(bool, (event, validate, out))) > 1:
+        raise QuorumError("EVENT, --validate and --out are separate tasks; give one of them")
+    if out is not None:
+        _export(out, check=check)
+        return
+    refuse_options(ctx, "a command without --out", "check")
+    if validate is not None:
+        _validate(validate)
+    elif event:
+        _show(event)
+    else:
+        from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
+
+        sys.stdout.writelines(f"{kind.__name__:28}topic {TOPIC_OF[kind]}\n" for kind in EVENT_TYPES)
+
+
+def _export(out: Path, *, check: bool) -> None:
     expected = _documents()
     schemas = out / "schemas"
     outdated = [out / name for name, text in expected.items() if _text_of(out / name) != text]
     surplus = [path for path in sorted(schemas.glob("*.json")) if f"schemas/{path.name}" not in expected]
     if check:
         for path in (*outdated, *surplus):
-            sys.stderr.write(f"quorum: {path} is out of date; run `quorum schema export --out {out}`\n")
+            sys.stderr.write(f"quorum: {path} is out of date; run `quorum data schema --out {out}`\n")
         if outdated or surplus:
             raise typer.Exit(FAILED)
         sys.stdout.write(f"{out}: {len(expected)} files are up to date\n")
@@ -62,11 +85,7 @@ def export(
     sys.stdout.write(f"{out}: {len(outdated)} of {len(expected)} files written, {len(surplus)} removed\n")
 
 
-def show(event: Annotated[str, typer.Argument(help="Event name, such as BarClosed.")]) -> None:
-    """Print the JSON Schema of one event.
-
-    Example: quorum schema show BarClosed
-    """
+def _show(event: str) -> None:
     from quorum.connectors.files.docstrings import event_docs
     from quorum.schemas.jsonschema import schema_of
     from quorum.schemas.topics import EVENT_TYPES
@@ -79,16 +98,7 @@ def show(event: Annotated[str, typer.Argument(help="Event name, such as BarClose
     sys.stdout.write(json_text(schema_of(kinds[event], event_docs())))
 
 
-def check(
-    file: Annotated[Path, typer.Argument(help="JSON lines, one event per line; may be gzipped (.gz).")],
-) -> None:
-    """Validate a file of events as Quorum's readers do.
-
-    Checks types, bounds, times and unknown fields; times must not be in the future. Each refusal names line, event,
-    field and reason. Exits 1 if any event is refused.
-
-    Example: quorum schema check events.jsonl
-    """
+def _validate(file: Path) -> None:
     from quorum.schemas.checks import check as check_event
     from quorum.schemas.codec import decode
 

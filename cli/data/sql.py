@@ -1,4 +1,4 @@
-"""`quorum sql`: queries a lake or a run with SQL."""
+"""`quorum data sql`: queries a lake or a run with SQL."""
 
 from __future__ import annotations
 
@@ -15,11 +15,6 @@ if TYPE_CHECKING:
     from quorum.connectors.query.database import Database
 
 INTERRUPTED = 130
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command()(sql)
 
 
 def sql(
@@ -39,9 +34,9 @@ def sql(
     one. Times are in ns; utc(observed_at) makes a timestamp. On a lake, filter by year, month, day and hour, or by
     observed_at, to read only those hours.
 
-    Example: quorum sql "select key, count(*) from trade_ticked group by key" --lake s3://bucket/lake
+    Example: quorum data sql "select key, count(*) from trade_ticked group by key" --lake s3://bucket/lake
 
-    Example: quorum sql --query slippage --run runs/btc
+    Example: quorum data sql --query slippage --run runs/btc
     """
     from quorum.connectors.query.worked import WORKED
 
@@ -68,7 +63,7 @@ def _statement(statement: str, query: str) -> str:
     from quorum.connectors.query.worked import WORKED
 
     if bool(statement) == bool(query):
-        raise QueryError('enter either a statement or --query NAME, as in `quorum sql "select ..."`')
+        raise QueryError('enter either a statement or --query NAME, as in `quorum data sql "select ..."`')
     if query and query not in WORKED:
         close = get_close_matches(query, WORKED, n=1, cutoff=0.5)
         hint = f"did you mean {close[0]}?" if close else f"the built-in queries are {', '.join(WORKED)}"

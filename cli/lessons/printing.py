@@ -13,7 +13,6 @@ from quorum.agents.lessons.search import search
 from quorum.agents.lessons.status import LessonEvent, lessons_in
 from quorum.cli.console import Console
 from quorum.cli.lessons.sources import History
-from quorum.cli.output import print_json
 from quorum.replay.formats import day
 from quorum.replay.report.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
 from quorum.replay.timeline.describe import describe
@@ -21,15 +20,10 @@ from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.lessons import name_of
 
 
-def print_history_json(history: History) -> None:
-    """Print win rates and lessons as one object."""
-    document = {"win_rates": win_rates(history.book, history.cases), "lessons": history.lessons}
-    print_json(document)
-
-
-def print_history(history: History) -> None:
-    """Print win rates, and the lessons with their evidence."""
-    _print_rates(history)
+def print_history(history: History, *, with_rates: bool) -> None:
+    """Print the lessons with their evidence, and before them the win rates if requested."""
+    if with_rates:
+        _print_rates(history)
     for conditions in history.book.lessons.avoid:
         _print(f"{name_of(conditions)}: in force (lessons.avoid)")
     for lesson in history.lessons:
@@ -44,7 +38,7 @@ def print_review(steps: Sequence[Event]) -> None:
         if not isinstance(step, LessonEvent):
             _print(describe(step))
     for lesson in lessons_in(step for step in steps if isinstance(step, LessonEvent)):
-        approve = f"To approve: quorum lessons approve {lesson.proposal.book} {lesson.proposal.id[:8]}"
+        approve = f"To approve: quorum control approve {lesson.proposal.book} {lesson.proposal.id[:8]}"
         _print(*summary_of(lesson), *([approve] if lesson.status == "waiting" else []))
 
 

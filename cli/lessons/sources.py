@@ -16,7 +16,6 @@ from quorum.agents.lessons.status import Lesson
 from quorum.cli.backtest.replay import INTERRUPTED, run_with_progress
 from quorum.cli.book.files import archive_of, load_book
 from quorum.cli.cluster import cluster, loaded_registry, running_book
-from quorum.cli.live.control import chosen
 from quorum.cli.span import parse_span
 from quorum.replay.report.lessons import read_cases, read_lessons
 from quorum.replay.run import Run
@@ -48,15 +47,17 @@ def of_run(folder: Path) -> History:
     book, cases = run.book(), read_cases(run)
     if not cases and not book.lessons.learn:
         raise ArchiveError(
-            f"{folder}: recorded no trade's conditions; replay with `lessons.learn: true`, or run `quorum nightly` on"
-            " the BOOK.yaml"
+            f"{folder}: recorded no trade's conditions; replay with `lessons.learn: true`, or run"
+            " `quorum control learn` on the BOOK.yaml"
         )
     return History(book, cases, read_lessons(run))
 
 
-def of_backtest(path: Path, archive: str | None, start: str | None, end: str | None) -> History:
+def of_backtest(
+    path: Path, overrides: list[str] | None, archive: str | None, start: str | None, end: str | None
+) -> History:
     """Backtest a book that records its trades but learns nothing on the way, and print the run's caveats."""
-    book, (start_ns, end_ns) = load_book(path), parse_span(start, end)
+    book, (start_ns, end_ns) = load_book(path, overrides), parse_span(start, end)
     book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
     with TemporaryDirectory() as folder:
         out, source = Path(folder) / "run", archive_of(book, path, archive)
@@ -78,11 +79,6 @@ def of_live(name: str) -> History:
     if desk is None or not desk.book.keeps_trades:
         raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
     return History(desk.book, desk.lessons.cases(), list(desk.lessons.state.lessons.values()))
-
-
-def lesson_id(book: str, begins: str) -> str:
-    """Return the ID of the live book's open lesson that starts with `begins`. Raises QuorumError unless one does."""
-    return chosen([lesson.proposal.id for lesson in of_live(book).lessons], begins, book, "open lesson")
 
 
 def review_steps(book: str, seq: int) -> list[Event]:

@@ -1,4 +1,4 @@
-"""`quorum books`: lists running books, and starts, changes, renames or retires them."""
+"""`quorum books`: starts, changes, shows, exports, renames and retires running books."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
-from quorum.cli.drills import money
-from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, envelope, send
+from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, book_name, envelope, send
+from quorum.cli.ops.drills import money
+from quorum.cli.options import Overrides, refuse_options
 from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
@@ -31,94 +32,17 @@ LIMITS = ("risk", "breakers", "rag", "accounts")
 """Sections whose change needs a reason."""
 YES = typer.Option("--yes", help="Apply without asking.")
 
-commands = typer.Typer(name="books", no_args_is_help=True, rich_markup_mode=None)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command group."""
-    app.add_typer(commands, help="List running books; start, change, rename or retire them.")
-
-
-@commands.command("list")
-def listed() -> None:
-    """List running books and their instruments.
-
-    Example: quorum books list
-    """
-    books = loaded_registry(cluster()).books
-    for book in books:
-        sys.stdout.write(f"{book.name}  {', '.join(instrument.id for instrument in book.instruments)}\n")
-    if not books:
-        sys.stdout.write("no book is running; `quorum live BOOK.yaml` starts one\n")
-
-
-@commands.command("show")
-def show(book: Annotated[str, BOOK]) -> None:
-    """Print a running book as YAML, defaults included. `quorum books code` writes its Python files.
-
-    Example: quorum books show btc >btc.yaml
-    """
-    import msgspec
-    import yaml
-
-    from quorum.cli.output import data_output
-    from quorum.schemas.book.code import with_code_as
-    from quorum.strategies.library import library
-
-    names = {code: name for name, code in library().items()}
-    running = msgspec.to_builtins(running_book(loaded_registry(cluster()), book))
-    settings = with_code_as(running, lambda code: names.get(code) or _path_of(code))
-    data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
-
-
-@commands.command("code")
-def write_code(
-    book: Annotated[str, BOOK],
-    out: Annotated[Path, typer.Option(help="Folder to write to.", metavar="FOLDER")],
-) -> None:
-    """Write every version of the Python files that a book has run, oldest first.
-
-    Each goes into a folder named after its digest. They come from Kafka: read them before you trust or run them.
-
-    Example: quorum books code btc --out .
-    """
-    from quorum.streams.ops.changes import code_run_by
-
-    files = code_run_by(cluster(), book)
-    if not files:
-        raise QuorumError(f"no book {book!r} has run a Python file; `quorum books list` shows the running books")
-    for code in files:
-        path, source = out / _path_of(code), code.source.encode()
-        if path.exists() and path.read_bytes() != source:
-            raise QuorumError(f"{path}: exists with another text; choose another folder with --out")
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(source)
-        sys.stdout.write(f"{path}\n")
-
-
-def _path_of(code: Code) -> str:
-    """Return a relative path for a file from a topic, whose name may be hostile."""
-    stem = re.sub(r"[^\w.-]", "_", code.file.removesuffix(".py"))
-    return f"{code.sha256[:8]}/{stem}.py"
-
-
-@commands.command("plan")
-def plan(files: Annotated[list[Path], FILES]) -> None:
-    """Show what `apply` would change, without changing it.
-
-    Exit codes: 0 the books can be applied, or nothing would change; 2 they cannot.
-
-    Example: quorum books plan btc.yaml
-    """
-    from quorum.cli.book.files import load_book
-
-    kafka = cluster()
-    changes_of(kafka, loaded_registry(kafka), [load_book(file) for file in files])
+commands = typer.Typer(
+    help="Start, change, export or retire running books. `quorum status` lists them.", rich_markup_mode=None
+)
 
 
 @commands.command("apply")
 def apply(
+    ctx: typer.Context,
     files: Annotated[list[Path], FILES],
+    overrides: Overrides = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
     reason: Annotated[str, REASON] = "",
     operator: Annotated[str, OPERATOR] = "",
     yes: Annotated[bool, YES] = False,
@@ -127,16 +51,21 @@ def apply(
     """Start books, or change running ones without a restart.
 
     Shows the changes to settings, positions and orders, and asks first. Workers on this machine may then run the
-    Python files that the books name. A change to risk, breakers, rag or accounts needs --reason.
+    Python files that the books name. A change to risk, breakers, rag or accounts needs --reason. Exits with 2 if
+    the books cannot be applied, also with --dry-run.
 
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
     from quorum.cli.book.files import load_book, trust_books
 
+    if dry_run:
+        refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
+    books = [load_book(file, overrides) for file in files]
     kafka = cluster()
-    books = [load_book(file) for file in files]
     registry = loaded_registry(kafka)
     changed = changes_of(kafka, registry, books)
+    if dry_run:
+        return
     if not reason.strip() and (limit := next(_changed_limits(registry, changed), "")):
         raise QuorumError(f"{limit} would change; say why with --reason")
     confirm(changed, yes=yes)
@@ -154,6 +83,81 @@ def _changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
         for path, _, _ in differences(running.get(book.name, book), book):
             if path.partition(".")[0] in LIMITS:
                 yield f"{book.name}: {path}"
+
+
+@commands.command("show")
+def show(
+    book: Annotated[str, BOOK],
+    code: Annotated[Path | None, typer.Option(metavar="DIR", help="Write its Python files there instead.")] = None,
+) -> None:
+    """Print a running book as YAML, defaults included.
+
+    --code writes every version of the Python files that the book has run, each into a folder named after its digest,
+    and prints their paths, oldest first. They come from Kafka: read them before you trust or run them.
+
+    Example: quorum books show btc >btc.yaml && quorum books show btc --code .
+    """
+    if code is not None:
+        _write_code(book, code)
+        return
+
+    import msgspec
+    import yaml
+
+    from quorum.cli.output import data_output
+    from quorum.schemas.book.code import with_code_as
+    from quorum.strategies.library import library
+
+    names = {file: name for name, file in library().items()}
+    running = msgspec.to_builtins(running_book(loaded_registry(cluster()), book))
+    settings = with_code_as(running, lambda file: names.get(file) or _path_of(file))
+    data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
+
+
+def _write_code(book: str, out: Path) -> None:
+    from quorum.streams.ops.changes import code_run_by
+
+    files = code_run_by(cluster(), book)
+    if not files:
+        raise QuorumError(f"no book {book!r} has run a Python file; `quorum status` shows the running books")
+    for code in files:
+        path, source = out / _path_of(code), code.source.encode()
+        if path.exists() and path.read_bytes() != source:
+            raise QuorumError(f"{path}: exists with another text; choose another folder with --code")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(source)
+        sys.stdout.write(f"{path}\n")
+
+
+def _path_of(code: Code) -> str:
+    """Return a relative path for a file from a topic, whose name may be hostile."""
+    stem = re.sub(r"[^\w.-]", "_", code.file.removesuffix(".py"))
+    return f"{code.sha256[:8]}/{stem}.py"
+
+
+@commands.command("export")
+def export(
+    book: Annotated[str, BOOK],
+    out: Annotated[Path, typer.Option(help="Folder to write; an existing run there is replaced.")],
+) -> None:
+    """Write a live book's log to a folder, for `quorum audit`.
+
+    Example: quorum books export btc --out runs/live && quorum audit runs/live
+    """
+    from quorum.replay.rundir import new_run
+    from quorum.streams.kafka.lag import bounds_of
+    from quorum.streams.kafka.settings import partition_of
+    from quorum.streams.kafka.wire import PROGRESS
+    from quorum.streams.lake.export import export as write
+
+    kafka = cluster()
+    bounds_of(kafka, [(PROGRESS, partition_of(book))])  # fails before the folder is replaced if no cluster answers
+    with new_run(out) as folder:
+        done = write(kafka, book, folder)
+    sys.stdout.write(
+        f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
+        f" ({done.doubles:,} duplicates ignored), log_sha256 {done.log_sha256}\n"
+    )
 
 
 @commands.command("retire")
@@ -184,7 +188,7 @@ def retire(
 @commands.command("rename")
 def rename(
     book: Annotated[str, BOOK],
-    name: Annotated[str, typer.Argument(metavar="NAME", help="New name.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="New name.", callback=book_name)],
     operator: Annotated[str, OPERATOR] = "",
     wait_s: Annotated[float, WAIT] = 10.0,
 ) -> None:
@@ -238,7 +242,7 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
         sys.stdout.write("\n".join([f"{book.name}:", *(lines or ["  no changes"]), ""]))
         for venue, account in book.accounts.items():
             executor = (
-                "your executor" if account.kind == "own" else f"`quorum worker executor BOOK.yaml --venue {venue}`"
+                "your executor" if account.kind == "own" else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
             )
             sys.stdout.write(f"  {money()} at {venue}, while {executor} runs\n")
         if lines:

@@ -5,15 +5,16 @@ from __future__ import annotations
 import sys
 import time
 from decimal import Decimal
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NoReturn
 
 import typer
 
+from quorum.cli.options import Overrides, refuse_options
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.schemas.events.control import Command
-    from quorum.schemas.events.decisions import ConfirmationRequested
 
 NOT_YET = 7
 """Exit code: the command was sent, but no sequencer has journaled it yet."""
@@ -21,19 +22,29 @@ NOT_TAKEN = 5
 """Exit code: the command is in the journal, but the book's desk has not processed it yet."""
 NOT_CLOSED = 6
 """Exit code: the desk is closing orders and positions, but some are still open."""
-BOOK = typer.Argument(metavar="BOOK", help="The book's name.")
+
+
+def book_name(name: str) -> str:
+    """Return an argument that can be a book's name. Raises QuorumError for any other, such as a file's."""
+    from quorum.schemas.fields import BOOK_NAME
+
+    if not BOOK_NAME.fullmatch(name):
+        raise QuorumError(
+            f"{name!r} is not a book's name, which has only a-z, 0-9 and hyphens; `quorum status` lists the names"
+        )
+    return name
+
+
+BOOK = typer.Argument(metavar="BOOK", help="The book's name.", callback=book_name)
 INSTRUMENT = typer.Argument(metavar="INSTRUMENT", help="SYMBOL@venue, as in the book.")
 REASON = typer.Option(help="Reason, recorded in the log.")
 OPERATOR = typer.Option(help="Your operator name; default: your login name.")
 WAIT = typer.Option("--wait", min=0, help="Maximum seconds to wait for the command to take effect.")
-ID = typer.Argument(metavar="[CONFIRMATION]", help="ID or unique prefix; omit it to list open confirmations.")
+ID = typer.Argument(metavar="ID", help="From `quorum control pending`; a unique prefix is enough.")
+KIND = typer.Option(help="What ID names. Needed only if it fits several kinds.")
+Kind = Literal["trade", "text", "lesson"]
 
-commands = typer.Typer(name="control", no_args_is_help=True, rich_markup_mode=None)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command group."""
-    app.add_typer(commands, help="Pause, resume or kill a book; change limits; request or confirm trades.")
+commands = typer.Typer(help="Pause, resume or kill a running book; approve what waits for you.", rich_markup_mode=None)
 
 
 @commands.command("pause")
@@ -62,7 +73,10 @@ def resume(
     operator: Annotated[str, OPERATOR] = "",
     wait_s: Annotated[float, WAIT] = 10.0,
 ) -> None:
-    """Allow new risk again after a pause, a kill or a tripped breaker."""
+    """Allow new risk again after a pause, a kill or a tripped breaker.
+
+    Example: quorum control resume my --reason "the feed is back"
+    """
     from quorum.schemas.events.control import BookResumed
 
     send(BookResumed(**envelope(book, "resume", operator), reason=reason), wait_s)
@@ -171,7 +185,7 @@ def trade(
 
     The book needs `risk.manual_trades: true`, and all its limits apply. The strategy leaves the position alone, and
     trades again on its next signal after the position is closed. Exit codes: those of `pause`; 0 means approved or
-    waiting for confirmation, not filled. See docs/control.md.
+    waiting for confirmation, not filled. `quorum control decline` takes the request back. See docs/control.md.
 
     Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
     """
@@ -190,73 +204,114 @@ def trade(
     send(request, wait_s)
 
 
-@commands.command("withdraw")
-def withdraw(
-    book: Annotated[str, BOOK],
-    request: Annotated[str, typer.Argument(metavar="REQUEST", help="The ID that `trade` printed.")],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+@commands.command("pending")
+def pending(
+    book: Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, or a run's path, such as ./run.")],
+    kind: Annotated[Kind | None, typer.Option(help="Only this kind; `lesson` adds the win rates.")] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object, with the win rates.")] = False,
 ) -> None:
-    """Take back a manual trade that is unconfirmed or unfilled.
+    """List the trades, texts and lessons that wait for a person.
 
-    What has filled stays open, with its stop and target; `trade ... flat` closes it.
+    Trades wait because of their size or a breaker, and lapse. Flagged texts are kept from the models until they are
+    approved. Lessons come with their evidence; those in force are listed too. Of a run, it lists the texts that nobody
+    decided, and all lessons.
+
+    Win rates are by the side, regime, weekday, hour and indicator pattern at the entry, and by the voters for it.
+
+    \b
+    Examples:
+      quorum control pending my
+      quorum control pending runs/btc --kind lesson
     """
-    from quorum.schemas.events.control import TradeWithdrawn
+    from quorum.cli.live.pending import print_pending
 
-    send(TradeWithdrawn(**envelope(book, "withdraw", operator), request=request, reason=reason), wait_s)
+    print_pending(book, kind, as_json=as_json)
 
 
-@commands.command("confirm")
-def confirm(
+@commands.command("approve")
+def approve(
     book: Annotated[str, BOOK],
-    confirmation: Annotated[str, ID] = "",
+    begins: Annotated[str, ID],
+    kind: Annotated[Kind | None, KIND] = None,
     reason: Annotated[str, REASON] = "",
     operator: Annotated[str, OPERATOR] = "",
     wait_s: Annotated[float, WAIT] = 10.0,
 ) -> None:
-    """Confirm a trade that is waiting for approval."""
-    from quorum.schemas.events.control import TradeConfirmed
+    """Approve a waiting trade, text or lesson.
 
-    asked = _open(book, confirmation)
-    if asked:
-        send(TradeConfirmed(**envelope(book, "confirm", operator), confirmation=asked, reason=reason), wait_s)
+    A trade is sent if risk still allows it. The models are asked about a text at once. A lesson makes risk refuse the
+    strategy's entries under its conditions until it expires. Exit codes: those of `pause`.
+
+    Example: quorum control approve my 3fa9 --reason "checked with the venue"
+    """
+    from quorum.cli.live.pending import APPROVALS, answer
+
+    send(answer(APPROVALS, book, begins, kind, operator, reason), wait_s)
 
 
 @commands.command("decline")
 def decline(
     book: Annotated[str, BOOK],
-    confirmation: Annotated[str, ID] = "",
+    begins: Annotated[str, ID],
+    kind: Annotated[Literal["trade", "text", "lesson", "request"] | None, KIND] = None,
     reason: Annotated[str, REASON] = "",
     operator: Annotated[str, OPERATOR] = "",
     wait_s: Annotated[float, WAIT] = 10.0,
 ) -> None:
-    """Decline a trade that is waiting for approval."""
-    from quorum.schemas.events.control import TradeDeclined
+    """Decline a trade, text or lesson, or take back a manual trade.
 
-    asked = _open(book, confirmation)
-    if asked:
-        send(TradeDeclined(**envelope(book, "decline", operator), confirmation=asked, reason=reason), wait_s)
+    No model will see a declined text or repeats of it. A lesson ends, even if it is in force, and is not proposed again
+    for `lessons.ttl_days`. Exit codes: those of `pause`.
 
+    For a manual trade that is unapproved or unfilled, ID is the whole ID of the request, which `trade` printed. What
+    has filled stays open, with its stop and target; `trade ... flat` closes it.
 
-@commands.command("key")
-def key(operator: Annotated[str, OPERATOR] = "") -> None:
-    """Print your line for a book's `operators`: your name and public key.
-
-    Creates a key pair if you have none. A book with operators accepts only commands signed by them. The signing key is
-    ~/.config/quorum/NAME.key, or the file in QUORUM_OPERATOR_KEY. Name two operators: if the only key is lost, nobody
-    can command the book.
-
-    Example: quorum control key --operator ann
+    Example: quorum control decline my 3fa9 --reason "too large"
     """
-    import getpass
+    from quorum.cli.live.pending import REFUSALS, answer
 
-    from quorum.streams.ops.operators import public_key
+    send(answer(REFUSALS, book, begins, kind, operator, reason), wait_s)
 
-    who = operator or getpass.getuser()
-    line = f"  {who}: {public_key(who)}\n"
-    sys.stderr.write("Put this line under `operators:` in the book's file, in place of `{}` if that is there:\n")
-    sys.stdout.write(line)
+
+@commands.command("learn")
+def learn(
+    ctx: typer.Context,
+    book: Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, a BOOK.yaml, or a run's path.")],
+    overrides: Overrides = None,
+    archive: Annotated[str | None, typer.Option(help="For a BOOK.yaml: its archive. Default: the book's.")] = None,
+    start: Annotated[str | None, typer.Option("--from", help="For a BOOK.yaml: start, UTC.")] = None,
+    end: Annotated[str | None, typer.Option("--to", help="For a BOOK.yaml: end, UTC, exclusive.")] = None,
+    operator: Annotated[str, OPERATOR] = "",
+    wait_s: Annotated[float, WAIT] = 30.0,
+) -> None:
+    """Learn from a book's losses, and propose lessons.
+
+    A lesson names conditions under which to refuse entries, found on earlier trades and tested on later ones. A live
+    book with `lessons.learn: true` reviews its trades now, and its lessons wait for `approve` unless it trusts them.
+    Exit codes: those of `pause`.
+
+    A BOOK.yaml is backtested first, and a run is read from its log. Neither needs Kafka or changes anything: lessons
+    are printed as settings to paste. See docs/lessons.md.
+
+    \b
+    Examples:
+      quorum control learn my
+      quorum control learn examples/btc.yaml
+    """
+    from quorum.cli.lessons import printing, sources
+    from quorum.schemas.events.lessons import ReviewRequested
+
+    of_backtest = ("overrides", "archive", "start", "end")
+    if not sources.is_path(book):
+        refuse_options(ctx, "a live book", *of_backtest)
+        seq = send(ReviewRequested(**envelope(book, "review", operator)), wait_s)
+        printing.print_review(sources.review_steps(book, seq))
+    elif Path(book).is_dir():
+        refuse_options(ctx, "a run", *of_backtest, "operator", "wait_s")
+        printing.print_search(sources.of_run(Path(book)))
+    else:
+        refuse_options(ctx, "a BOOK.yaml", "operator", "wait_s")
+        printing.print_search(sources.of_backtest(Path(book), overrides, archive, start, end))
 
 
 def envelope(book: str, verb: str, operator: str) -> dict[str, Any]:
@@ -295,41 +350,3 @@ def _unfinished(code: int, message: str) -> NoReturn:
 
     sys.stderr.write(f"quorum: {printable(message)}\n")
     raise typer.Exit(code)
-
-
-def _open(book: str, begins: str) -> str:
-    """Return the ID of the trade that starts with `begins`; if that is empty, list the waiting trades and return ""."""
-    from quorum.cli.cluster import cluster
-    from quorum.streams.ops.bookview import BookView
-    from quorum.streams.ops.overview import Watcher
-
-    with Watcher(cluster(), {"risk-decisions": 2_000}) as watcher:
-        view = watcher.overview.books.get(book) or BookView(book=book)
-    waiting = view.waiting(time.time_ns())
-    if begins:
-        return chosen([each.id for each in waiting], begins, book)
-    for each in waiting:
-        sys.stdout.write(f"{described(each, time.time_ns())}\n")
-    if not waiting:
-        sys.stdout.write(f"no trade of {book} is waiting for approval\n")
-    return ""
-
-
-def chosen(waiting: list[str], begins: str, book: str, what: str = "open confirmation") -> str:
-    """Return the only ID that starts with `begins`, or equals it. Raises QuorumError if none or several do."""
-    found = [begins] if begins in waiting else [each for each in waiting if each.startswith(begins)]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        raise QuorumError(f"{len(found)} {what}s of {book} begin with {begins!r}; add more of the ID")
-    available = ", ".join(waiting) or "none"
-    raise QuorumError(f"no {what} of {book} begins with {begins!r}; available: {available}")
-
-
-def described(asked: ConfirmationRequested, now: int) -> str:
-    """Return one line that describes a waiting trade and when it lapses."""
-    from quorum.streams.ops.bookview import trade_of
-
-    left_s = max(0, asked.expires_at - now) // 1_000_000_000
-    request = f" (request {asked.request})" if asked.request else ""
-    return f"{asked.id}  {trade_of(asked)}, lapses in {left_s} s{request}"

@@ -1,21 +1,18 @@
-"""`quorum live` and `quorum worker`: run books on Kafka."""
+"""`quorum live`: runs books on Kafka, with all roles in one process. `quorum ops worker` runs a single role."""
 
 from __future__ import annotations
 
 import os
 import sys
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
-from quorum.cli.live.alerts import Alerting, run_alerts
-from quorum.cli.live.export import export
-from quorum.cli.venue.executing import AccountOptions, execute
-from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
-from quorum.schemas.errors import QuorumError
+from quorum.cli.ops.alerts import Alerting
+from quorum.cli.options import Overrides, refuse_options
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -53,23 +50,12 @@ History = Annotated[
 ]
 Lake = Annotated[str, typer.Option(help="Archive to this folder or s3://BUCKET/PREFIX.", metavar="WHERE")]
 Every = Annotated[float, typer.Option("--every", min=0.1, help="Maximum seconds between archived segments.")]
-WithComprehend = Annotated[
-    bool, typer.Option("--comprehend", help="Also measure sentiment with Amazon Comprehend; costs money.")
-]
-PerDayUsd = Annotated[
-    str, typer.Option(help="Spending cap for Comprehend per UTC day.", metavar="USD", show_default=False)
-]
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands."""
-    app.command()(live)
-    app.command()(worker)
-    app.command()(export)
 
 
 def live(
+    ctx: typer.Context,
     books: Books,
+    overrides: Overrides = None,
     name: Name = "",
     port: Port = 0,
     host: Host = "127.0.0.1",
@@ -100,171 +86,54 @@ def live(
     """
     from quorum.streams.live import ROLES
 
-    archiving = _ArchiverOptions(lake, every_s, ()) if lake else None
+    if not lake:
+        refuse_options(ctx, "a session without --lake", "every_s")
+    archiving = ArchiverOptions(lake, every_s, ()) if lake else None
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
-    _run(roles, name, port, host, start, archiving, _BookFiles(books, yes, shadow), warm_up, alerts)
+    run_roles(roles, name, port, host, start, archiving, _BookFiles(books, overrides, yes, shadow), warm_up, alerts)
 
 
-def worker(
-    role: Annotated[
-        Literal["sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed"],
-        typer.Argument(help="Role to run."),
-    ],
-    subject: Annotated[
-        str, typer.Argument(help="Feed, routes of alerts, or a book to trust.", metavar="[FEED|ROUTES.yaml|BOOK.yaml]")
-    ] = "",
-    name: Name = "",
-    port: Port = 0,
-    host: Host = "127.0.0.1",
-    start: Start = "latest",
-    lake: Lake = "",
-    every_s: Every = 60.0,
-    topics: Annotated[list[str] | None, typer.Option("--topics", help="Archive only this topic; repeatable.")] = None,
-    feeds: Annotated[Path | None, typer.Option(help="File that defines the feeds.", metavar="FEEDS.yaml")] = None,
-    comprehend: WithComprehend = False,
-    per_day_usd: PerDayUsd = "",
-    venue: VenueName = "",
-    confirm: Confirm = "",
-    url: Url = "",
-    cannot_withdraw: CannotWithdraw = False,
-    shadow: Shadow = False,
-) -> None:
-    """Run one role of live trading, to spread it over machines.
+class ComprehendOptions(NamedTuple):
+    """The client of Amazon Comprehend, and its spending cap."""
 
-    Workers of the same role share its work; a feed has one worker. Workers read from Kafka which books to run; `quorum
-    books apply BOOK.yaml` starts one. A worker runs a book's Python files only if they are trusted on its machine: pass
-    BOOK.yaml to trust the files that it names.
-
-    The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/venues.md), and exits with
-    code 8 when another takes over.
-
-    Example: quorum worker executor real.yaml --venue binance
-
-    Example: quorum worker alerts alerts.yaml
-
-    Example: quorum worker desk --worker desk-1
-
-    Example: quorum worker gateway btc.yaml
-
-    Example: quorum worker archiver --lake s3://bucket/lake
-
-    Example: quorum worker bars --from earliest
-
-    Example: quorum worker sentiment --comprehend --per-day-usd 1
-
-    Example: quorum worker feed binance --feeds feeds.yaml
-    """
-    paid = _comprehend_options(role, comprehend, per_day_usd)
-    if (venue or confirm or url or cannot_withdraw or shadow) and not (role == "executor" and subject and venue):
-        raise QuorumError("the options of an account need `quorum worker executor BOOK.yaml --venue NAME`")
-    _check_options(role, subject, feeds, lake, topics)
-    if role == "feed":
-        from quorum.cli.live.feeding import run_feed
-
-        run_feed([subject] if subject else [], feeds, name, port, host)
-    elif role == "alerts":
-        run_alerts(Path(subject), name, port, host)
-    elif role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
-        _run((), name, port, host, start, _ProcessorOptions(role, paid))
-    elif role == "archiver":
-        _run((), name, port, host, start, _ArchiverOptions(lake, every_s, _known(topics or [])))
-    elif venue:
-        execute(Path(subject), AccountOptions(venue, url, confirm, cannot_withdraw, shadow), name, port, host)
-    else:
-        if subject:
-            _trust(Path(subject), role)
-        _run((role,), name, port, host, start, None)
-
-
-def _check_options(role: str, subject: str, feeds: Path | None, lake: str, topics: list[str] | None) -> None:
-    """Raise QuorumError if an option belongs to another role."""
-    if subject and role in ("archiver", "bars", "sentiment"):
-        raise QuorumError(
-            f"unexpected argument {subject} for {role}; to start a book, run `quorum books apply BOOK.yaml`"
-        )
-    if role == "alerts" and not subject:
-        raise QuorumError("name the file with the routes: `quorum worker alerts ROUTES.yaml`; see docs/operations.md")
-    if feeds is not None and role != "feed":
-        raise QuorumError(f"--feeds applies only to `quorum worker feed NAME`; omit it for {role}")
-    if role == "archiver" and not lake:
-        raise QuorumError("the archiver needs a lake; add --lake FOLDER or --lake s3://BUCKET/PREFIX")
-    if role != "archiver" and (lake or topics):
-        raise QuorumError(f"--lake and --topics apply only to the archiver; omit them for {role}")
-
-
-def _trust(path: Path, role: str) -> None:
-    """Trust the Python files of the book that was given to a worker."""
-    from quorum.cli.book.files import load_book, trust_books
-
-    book = load_book(path)
-    if role == "executor" and book.accounts:
-        raise QuorumError(f"the paper executor ignores books with accounts; add --venue {min(book.accounts)}")
-    trust_books([book])
-    files = ", ".join(map(str, book.code)) or "none"
-    sys.stdout.write(f"trusted Python files: {files}; to start or change the book, run `quorum books apply {path}`\n")
-
-
-class _ComprehendOptions(NamedTuple):
     comprehend: Comprehend
     per_day_usd: Decimal
 
 
-def _comprehend_options(role: str, comprehend: bool, per_day_usd: str) -> _ComprehendOptions | None:
-    """Return the Comprehend client and its daily cap, or None if not requested. Raises QuorumError on bad options."""
-    if not comprehend and not per_day_usd:
-        return None
-    usage = "quorum worker sentiment --comprehend --per-day-usd 1"
-    if role != "sentiment" or not comprehend or not per_day_usd:
-        raise QuorumError(f"--comprehend and --per-day-usd go together, and only for the sentiment worker: {usage}")
-    try:
-        usd = Decimal(per_day_usd)
-    except InvalidOperation:
-        usd = Decimal(0)
-    if not usd.is_finite() or usd <= 0:
-        raise QuorumError(f"--per-day-usd {per_day_usd!r} must be an amount above 0, as in `{usage}`")
-    from quorum.connectors.models.comprehend import Comprehend
-
-    return _ComprehendOptions(Comprehend(), usd)
-
-
 class _BookFiles(NamedTuple):
     paths: list[Path]
+    overrides: list[str] | None
     yes: bool
     shadow: bool
 
 
-class _ProcessorOptions(NamedTuple):
+class ProcessorOptions(NamedTuple):
+    """Options of the role that builds bars or measures sentiment."""
+
     role: ProcessedRole
-    comprehend_options: _ComprehendOptions | None
+    comprehend_options: ComprehendOptions | None
 
 
-class _ArchiverOptions(NamedTuple):
+class ArchiverOptions(NamedTuple):
+    """Options of the archiver. Without `topics`, it archives all."""
+
     lake: str
     every_s: float
     topics: tuple[str, ...]
 
 
-def _known(topics: list[str]) -> tuple[str, ...]:
-    from quorum.schemas.topics import TOPICS
-
-    names = [topic.name for topic in TOPICS]
-    unknown = [topic for topic in topics if topic not in names]
-    if unknown:
-        raise QuorumError(f"{unknown[0]!r} is not a topic; the topics are {', '.join(names)}")
-    return tuple(topics)
-
-
-def _run(
+def run_roles(
     roles: Sequence[Role],
     name: str,
     port: int,
     host: str,
     start: Literal["earliest", "latest"],
-    options: _ArchiverOptions | _ProcessorOptions | None,
+    options: ArchiverOptions | ProcessorOptions | None,
     files: _BookFiles | None = None,
     warm_up: str = "",
     routes: Path | None = None,
 ) -> None:
+    """Run these roles, and the one that `options` belong to, until a signal stops them. Applies `files` first."""
     from quorum.cli.book.files import load_book
     from quorum.streams.executor.shadow import shadow_of
     from quorum.streams.journal.registry import Registry
@@ -277,12 +146,12 @@ def _run(
     from quorum.streams.shutdown import stop_on_signal
 
     tune_interpreter()
-    books = [load_book(path) for path in files.paths] if files else []
+    books = [load_book(path, files.overrides) for path in files.paths] if files else []
     if files and files.shadow:
         books = [shadow_of(book) for book in books]
     keys = _keys_of(books) if "gateway" in roles else []
     kafka = kafka_from()
-    user: User = options.role if isinstance(options, _ProcessorOptions) else "archiver"
+    user: User = options.role if isinstance(options, ProcessorOptions) else "archiver"
     shown = name or ("live" if len(roles) > 1 else roles[0] if roles else user)
     secrets = [value for variable, value in os.environ.items() if variable.endswith(SECRETS)]  # also of future books
     alerting = Alerting(routes, kafka) if routes else None
@@ -294,7 +163,7 @@ def _run(
         _apply(kafka, registry, books, yes=files.yes)
     health = Health(shown)
     extra_roles: dict[str, Callable[[], Part]] = {}
-    if isinstance(options, _ProcessorOptions):
+    if isinstance(options, ProcessorOptions):
         extra_roles[options.role] = partial(_processor, options, kafka, name, start)
     elif options is not None:
         extra_roles["archiver"] = partial(_archiver, options, kafka, health, name)
@@ -349,7 +218,7 @@ def _keys_of(books: list[Book]) -> list[str]:
     return sorted(keys - {NO_KEY})
 
 
-def _processor(options: _ProcessorOptions, kafka: Kafka, name: str, start: Literal["earliest", "latest"]) -> Part:
+def _processor(options: ProcessorOptions, kafka: Kafka, name: str, start: Literal["earliest", "latest"]) -> Part:
     from quorum.streams.processing.comprehend import comprehend_windows
     from quorum.streams.processing.workers import ProcessingPart
 
@@ -368,7 +237,7 @@ def _warm_up(kafka: Kafka, archive: str, books: list[Book]) -> Part:
     return WarmUp(kafka, place_of(archive), books, getpass.getuser())
 
 
-def _archiver(options: _ArchiverOptions, kafka: Kafka, health: Health, name: str) -> Archiver:
+def _archiver(options: ArchiverOptions, kafka: Kafka, health: Health, name: str) -> Archiver:
     from quorum.connectors.store.opening import open_store
     from quorum.streams.lake.archiver import Archiver
 

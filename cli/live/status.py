@@ -16,11 +16,6 @@ if TYPE_CHECKING:
     from quorum.streams.ops.overview import Overview
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("status")(status)
-
-
 def status(
     once: Annotated[bool, typer.Option("--once", help="Print the table once and exit.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON document and exit.")] = False,
@@ -73,6 +68,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
     return {
         "book": view.book,
         "state": view.state(now),
+        "instruments": view.instruments,
         "real_money_at": view.accounts,
         "reason": reason_of(view, now),
         "command": view.command,

@@ -10,7 +10,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from quorum.cli.drills import money
+from quorum.cli.ops.drills import money
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
@@ -99,7 +99,7 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
         effect, style = _EFFECTS[view.breaker_actions.get(breaker, "stop")]
         yield Text(f"{name} {effect}: {_breaker(breaker, until)}", style=style)
     if waiting := len(view.waiting(now)):
-        yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control confirm {name}`)", style="yellow")
+        yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control pending {name}`)", style="yellow")
     if alert := view.current_alert:
         yield _alert(name, alert)
     if overview.partial_of(view.book):

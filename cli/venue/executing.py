@@ -1,10 +1,9 @@
-"""`quorum worker executor BOOK.yaml --venue NAME`: the only command that trades real money."""
+"""`quorum ops worker executor BOOK.yaml --venue NAME`: the only command that trades real money."""
 
 from __future__ import annotations
 
 import sys
 from contextlib import closing
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import typer
@@ -26,9 +25,8 @@ class AccountOptions(NamedTuple):
     shadow: bool
 
 
-def execute(path: Path, options: AccountOptions, worker: str, port: int, host: str) -> None:
+def execute(book: Book, options: AccountOptions, worker: str, port: int, host: str) -> None:
     """Run the executor of one account until a signal stops it."""
-    from quorum.cli.book.files import inspect_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.shadow import run_shadow
@@ -41,7 +39,6 @@ def execute(path: Path, options: AccountOptions, worker: str, port: int, host: s
     from quorum.streams.monitoring.health import Health, serve
     from quorum.streams.shutdown import stop_on_signal
 
-    book = inspect_book(path)
     name = chosen(book, options.venue)
     credentials, kafka = credentials_of(book.accounts[name]), kafka_from()
     if not options.shadow:

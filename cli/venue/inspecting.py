@@ -1,4 +1,4 @@
-"""`quorum venue check` and `quorum reconcile`: read an account, and change nothing."""
+"""`quorum venue check` and `quorum venue reconcile`: read an account, and change nothing."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
+from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
 
@@ -19,7 +20,13 @@ if TYPE_CHECKING:
     from quorum.schemas.base import Event
 
 
-def check(path: BookFile, venue: VenueName = "", url: Url = "", cannot_withdraw: CannotWithdraw = False) -> None:
+def check(
+    path: BookFile,
+    venue: VenueName = "",
+    url: Url = "",
+    cannot_withdraw: CannotWithdraw = False,
+    overrides: Overrides = None,
+) -> None:
     """Check an account against a book, without placing anything.
 
     Checks key, permissions, clock, lot and tick sizes, multipliers, fees, balances and open orders. Needs no Kafka.
@@ -34,13 +41,13 @@ def check(path: BookFile, venue: VenueName = "", url: Url = "", cannot_withdraw:
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.checks import check_access, check_holdings, check_instrument
 
-    book = inspect_book(path)
+    book = inspect_book(path, overrides)
     name, verdicts = chosen(book, venue), set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
         access = check_access(opened.access(), cannot_withdraw=cannot_withdraw)
         markets = {market.instrument: market for market in opened.markets()}
-        rules = (check_instrument(book, each, markets.get(each.id)) for each in opened.instruments)
-        for subject, verdict, text in chain(access, *rules, check_holdings(book, name, opened, markets.values())):
+        filters = (check_instrument(book, each, markets.get(each.id)) for each in opened.instruments)
+        for subject, verdict, text in chain(access, *filters, check_holdings(book, name, opened, markets.values())):
             sys.stdout.write(f"{verdict:8}{subject}: {text}\n")
             verdicts.add(verdict)
     if verdicts & {"failed", "unsafe"}:
@@ -48,16 +55,18 @@ def check(path: BookFile, venue: VenueName = "", url: Url = "", cannot_withdraw:
 
 
 def reconcile(
+    ctx: typer.Context,
     which: Annotated[str, typer.Argument(help="The executor's file, or a running book's name.", metavar="BOOK")],
     venue: VenueName = "",
     url: Url = "",
+    overrides: Overrides = None,
 ) -> None:
-    """Compare a running book with its account, and say what to do about each difference.
+    """Compare a running book with its account.
 
-    Only reads, so the executor can keep running. Exits with 1 if they differ. An order that is under way may show as a
-    difference; run it again to be sure.
+    Says what to do about each difference, and exits with 1 if there is one. Only reads, so the executor can keep
+    running. An order that is under way may show as a difference; run it again to be sure.
 
-    Example: quorum reconcile real.yaml
+    Example: quorum venue reconcile real.yaml
     """
     from quorum.agents.executor.core import restore
     from quorum.agents.executor.reconcile import unprotected
@@ -68,9 +77,14 @@ def reconcile(
     from quorum.streams.executor.driver import compare
     from quorum.streams.executor.topics import history
 
+    from_file = inspect_book(Path(which), overrides) if "." in which else None
+    if from_file is None:
+        refuse_options(ctx, "a running book's name", "overrides")
+    else:
+        chosen(from_file, venue)
     kafka = cluster()
     registry = loaded_registry(kafka)
-    book = inspect_book(Path(which)) if "." in which else running_book(registry, which)
+    book = from_file or running_book(registry, which)
     name = chosen(book, venue)
     if reason := disagreement(book, name, registry):
         raise BookError(reason)

@@ -35,7 +35,9 @@ def archive_files(store: Store) -> list[ArchiveFile]:
     root = LAKE if any(store.level(LAKE)) else ""
     found = [file for topic in sorted(set(TOPIC_FOLDERS.values())) for file in _topic_files(store, root, topic)]
     if not found:
-        raise ArchiveError(f"{store.where}: contains no archive; create one with `quorum import` or `quorum backfill`")
+        raise ArchiveError(
+            f"{store.where}: contains no archive; create one with `quorum import` or `quorum data download`"
+        )
     return sorted(found, key=lambda file: (file.kind, file.source, file.key))
 
 

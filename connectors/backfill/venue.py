@@ -93,7 +93,7 @@ class Venue:
         if self.name not in (*NUMBERED, *CURSORED):
             raise VenueError(
                 f"--exchange {self.name}: its trades cannot be fetched completely; choose one of"
-                f" {', '.join((*NUMBERED, *CURSORED))}, or fetch candles with `quorum backfill ohlcv`"
+                f" {', '.join((*NUMBERED, *CURSORED))}, or fetch candles with `quorum data download ohlcv`"
             )
 
     def check_funding(self) -> None:

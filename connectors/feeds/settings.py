@@ -48,7 +48,7 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     poll_s: Seconds = 5.0
     """Seconds between two REST polls."""
     backfill_s: BackfillSeconds = 3600.0
-    """Longest gap that is repaired, in seconds. Use `quorum backfill` for older data."""
+    """Longest gap that is repaired, in seconds. Use `quorum data download` for older data."""
     sandbox: bool = False
     """Use the exchange's test network."""
     urls: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""Ten common queries by name: `quorum sql --query NAME`."""
+"""Ten common queries by name: `quorum data sql --query NAME`."""
 
 from __future__ import annotations
 

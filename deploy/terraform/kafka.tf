@@ -2,7 +2,7 @@
 
 resource "aws_msk_configuration" "this" {
   name = var.name
-  # `quorum acl apply` creates the topics, each with its own retention.
+  # `quorum ops acl --apply` creates the topics, each with its own retention.
   server_properties = <<-EOT
     auto.create.topics.enable=false
     default.replication.factor=3

@@ -53,12 +53,12 @@ locals {
   tasks = merge(
     {
       for name, service in local.services : name => merge(service, {
-        command = concat(["worker"], service.command, ["--worker", name, "--host", "0.0.0.0", "--port", tostring(local.health_port)])
+        command = concat(["ops", "worker"], service.command, ["--worker", name, "--host", "0.0.0.0", "--port", tostring(local.health_port)])
       })
     },
     {
       operator = { group = "operator", user = "operator", command = ["status", "--once"], secrets = [] }
-      admin    = { group = "admin", user = "admin", command = concat(["acl", "apply", "--yes"], local.acl_users), secrets = [] }
+      admin    = { group = "admin", user = "admin", command = concat(["ops", "acl", "--apply", "--yes"], local.acl_users), secrets = [] }
     },
   )
 

@@ -40,7 +40,9 @@ class Inputs:
             source = open_archive(archive, book, session.start, session.end + 1)
             self._reference = ranked(Frame.joined(source.frames(), source.instruments))
             if not len(self._reference.frame):
-                raise ArchiveError(f"{archive}: has no market data for the session's period; run `quorum backfill`")
+                raise ArchiveError(
+                    f"{archive}: has no market data for the session's period; run `quorum data download`"
+                )
             self._on_time, self.compared = on_time(session.market.frame, self._reference.frame)
             self._published = [*source.texts(), *source.funding()]
         self._times = {(type(each), each.id): each.observed_at for each in self._published}

@@ -60,7 +60,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     if now - last > allowed:
         raise ArchiveError(
             f"{archive}: ends at {formats.moment(last)} UTC, too long ago for averages of {needed:,} bars; update it"
-            " with `quorum backfill`, or use a lake that is still being written"
+            " with `quorum data download`, or use a lake that is still being written"
         )
     length = bar_count * interval_ns
     while True:

@@ -40,4 +40,7 @@ def sweep_caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
     yield from without_effect(outcomes)
     yield from {kind: text for one in ranked(outcomes)[::-1] for kind, text in one.unmodeled.items()}.values()
     for name in sorted({name for outcome in outcomes for name in outcome.unfunded}):
-        yield f"{name} was held at funding times without a rate, and paid nothing then; see `quorum backfill funding`."
+        yield (
+            f"{name} was held at funding times without a rate, and paid nothing then; see"
+            " `quorum data download funding`."
+        )

@@ -85,7 +85,7 @@ class DerivativesWatch:
                 found[name] = (
                     f"{name} had no funding rate at {len(free):,} of the {len(held):,} funding times at which it was"
                     f" held, first at {formats.moment(free[0] * FUNDING_NS)} UTC, and paid nothing then; add rates with"
-                    " `quorum backfill funding` or `quorum import funding`."
+                    " `quorum data download funding` or `quorum import funding`."
                 )
         return found
 

@@ -1,1 +1,1 @@
-"""The executor's contract as rules, and a script of orders that tests them."""
+"""The executor's contract as requirements, and a script of orders that tests them."""

@@ -1,4 +1,4 @@
-"""The orders sent to an executor and its answers on `fills`: the evidence for the rules of its contract.
+"""The orders sent to an executor and its answers on `fills`: the evidence for the requirements of its contract.
 
 A record that the sequencer would refuse counts as not written.
 """
@@ -57,7 +57,7 @@ class Played(msgspec.Struct, frozen=True):
 
 
 class Breach(msgspec.Struct, frozen=True):
-    """A broken rule: the order, its scenario, what is wrong, and the record that shows it, if any."""
+    """A broken requirement: the order, its scenario, what is wrong, and the record that shows it, if any."""
 
     order: str
     scenario: str

@@ -1,6 +1,6 @@
-"""What an executor owes to a position, as rules: to protect, limit and close it as the orders say.
+"""What an executor owes to a position, as requirements: to protect, limit and close it as the orders say.
 
-Each rule uses only the fills, in the order in which they were read, so it applies at any price and any venue.
+Each requirement uses only the fills, in the order in which they were read, so it applies at any price and any venue.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The script of orders that `quorum conformance executor` plays, scenario by scenario."""
+"""The script of orders that `quorum venue conformance` plays, scenario by scenario."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from quorum.schemas.base import NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.streams.conformance.played import Played, Reply
 from quorum.streams.conformance.player import AWAY, FAR, LOTS, Player, Settings
-from quorum.streams.conformance.rules import RESTART
+from quorum.streams.conformance.requirements import RESTART
 from quorum.streams.conformance.stage import QUOTE_EVERY_S, KafkaStage, Stage
 from quorum.streams.kafka.settings import Kafka
 

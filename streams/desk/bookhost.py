@@ -76,7 +76,9 @@ class BookHost:
         if not new or self.failure is not None:
             return []
         if new[0].seq != self.seq + 1:
-            reason = f"entry {new[0].seq:,} follows {self.seq:,}; restore the journal from the lake (`quorum restore`)"
+            reason = (
+                f"entry {new[0].seq:,} follows {self.seq:,}; restore the journal from the lake (`quorum lake restore`)"
+            )
             return [self.stop(StoppedError("journal", new[0].id, self.seq + 1, reason), new[0].observed_at)]
         emitted: list[Event] = []
         try:
@@ -113,7 +115,7 @@ class BookHost:
     def await_trust(self, code: Code, seq: int, now: int) -> ProcessingFailed:
         """Stop the book before entry `seq` because a file is not trusted, and return the event that says what to do."""
         self.untrusted = code
-        reason = f"{UntrustedError(code)}. If you no longer have it: `quorum books code {self.name} --out FOLDER`"
+        reason = f"{UntrustedError(code)}. If you no longer have it: `quorum books show {self.name} --code FOLDER`"
         return self.stop(StoppedError("trust", f"{code.sha256[:8]}/{seq}", seq, reason), now)
 
     def switch_software(self) -> list[SoftwareChanged]:

@@ -109,7 +109,9 @@ def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market
         yield Finding(id, "ok", f"open orders: {own} of the book, {len(orders) - own} of others")
         held = holdings.positions.get(id, Decimal(0))
         is_declared = abs(held) - covered(account.other_holdings.get(id, Decimal(0)), held) < market.lot_size
-        advice = "a new book starts only once that is in `other_holdings`; for a running one, use `quorum reconcile`"
+        advice = (
+            "a new book starts only once that is in `other_holdings`; for a running one, use `quorum venue reconcile`"
+        )
         yield _found(id, f"the account holds {_shown(held)}", "warning", advice, is_ok=is_declared or bool(own))
         lot_value = max(market.min_quantity, market.lot_size) * market.multiplier * venue.quote(id).ask
         least = max(lot_value, market.min_notional)
@@ -131,7 +133,7 @@ def disagreement(file: Book, name: str, registry: Registry) -> str:
     if _terms(running, name) != _terms(file, name):
         return (
             f"the file and the running book {file.name} differ in the account or instruments at {name}; see"
-            " `quorum books plan`, apply the file, and start the executor with it"
+            " `quorum books apply --dry-run`, apply the file, and start the executor with it"
         )
     began = registry.started_at  # a later book must not keep the first one's executor from restarting
     return sharing_refusal(running, [book for book in registry.books if began(book.name) <= began(file.name)])

@@ -251,5 +251,5 @@ def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
         observed_at=letter.observed_at,
         book=book,
         severity="critical",
-        text=f"{text} `quorum letters list`",
+        text=f"{text} `quorum ops letters`",
     )

@@ -85,7 +85,7 @@ def denied(kafka: Kafka, rights: Iterable[Right]) -> str:
         f"{operation} on {kind}{'s' * (len(names) > 1)} {', '.join(names)}"
         for (operation, kind), names in kinds.items()
     ]
-    return f"{user} lacks {' and '.join(missing)}; run `quorum acl apply` as the cluster's administrator"
+    return f"{user} lacks {' and '.join(missing)}; run `quorum ops acl --apply` as the cluster's administrator"
 
 
 def missing_rights(kafka: Kafka, roles: Iterable[Role]) -> list[Right]:

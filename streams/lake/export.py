@@ -83,7 +83,7 @@ def _processed(kafka: Kafka, name: str) -> int:
     if seqs:
         return max(seqs)
     raise KafkaError(
-        f"book {name}: no desk on {kafka.bootstrap} has processed it yet; `quorum books list` shows the running books"
+        f"book {name}: no desk on {kafka.bootstrap} has processed it yet; `quorum status` shows the running books"
     )
 
 

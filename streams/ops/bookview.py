@@ -91,6 +91,10 @@ class BookView(msgspec.Struct, kw_only=True):
     """Working orders by id."""
     confirmations: dict[str, ConfirmationRequested] = {}
     """Trades that wait for confirmation, by id. Includes expired ones."""
+    asked: set[str] = set()
+    """Ids of all confirmations, including those that were decided."""
+    requests: set[str] = set()
+    """Ids of the requests for manual trades, finished or not."""
     flagged: dict[str, NewsFlagged] = {}
     """Texts that wait for review, by the text's id. Includes expired ones. Published on `signals`."""
     bars_needed: int = 0
@@ -121,7 +125,7 @@ class BookView(msgspec.Struct, kw_only=True):
         for venue in self.reporting:
             report = self.executors.get(venue)
             if report is None or now - report.observed_at > SILENT_NS:
-                yield f"no executor reports from {venue}; run `quorum worker executor BOOK.yaml --venue {venue}`"
+                yield f"no executor reports from {venue}; run `quorum ops worker executor BOOK.yaml --venue {venue}`"
             elif report.problem and (differences or not report.has_difference):
                 yield f"executor at {venue}: {report.problem}"
 

@@ -84,7 +84,5 @@ def _private_key(path: Path) -> Ed25519PrivateKey:
     except (ValueError, TypeError, UnsupportedAlgorithm):  # TypeError if the key has a passphrase
         key = None
     if not isinstance(key, Ed25519PrivateKey):
-        raise QuorumError(
-            f"{path} must be an Ed25519 key without a passphrase; move it away and run `quorum control key`"
-        )
+        raise QuorumError(f"{path} must be an Ed25519 key without a passphrase; move it away and run `quorum ops key`")
     return key

@@ -26,6 +26,7 @@ from quorum.schemas.events.control import (
     KillSwitchPulled,
     TextAccepted,
     TextRejected,
+    TradeRequested,
 )
 from quorum.schemas.events.decisions import (
     BreakerReset,
@@ -211,6 +212,7 @@ class Overview:
         view.orders.pop(event.order, None)
 
     def on_confirmation_requested(self, view: BookView, event: ConfirmationRequested) -> None:
+        view.asked.add(event.id)
         if f"{view.book}/{event.id}" not in self._closed:
             view.confirmations[event.id] = event
 
@@ -219,6 +221,9 @@ class Overview:
         for each in [each for each in view.confirmations.values() if each.proposal == event.proposal]:
             self._closed.add(f"{view.book}/{each.id}")
             del view.confirmations[each.id]
+
+    def on_trade_requested(self, view: BookView, event: TradeRequested) -> None:
+        view.requests.add(event.id)
 
     def on_news_flagged(self, view: BookView, event: NewsFlagged) -> None:
         if event.expires_at and f"{view.book}/{event.cause}" not in self._closed:
@@ -253,6 +258,7 @@ _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
     ConfirmationRequested: Overview.on_confirmation_requested,
     TradeApproved: Overview.on_trade_decided,
     TradeRejected: Overview.on_trade_decided,
+    TradeRequested: Overview.on_trade_requested,
     NewsFlagged: Overview.on_news_flagged,
     NewsVetted: Overview.on_text_decided,
     NewsDiscarded: Overview.on_text_decided,

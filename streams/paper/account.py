@@ -115,7 +115,7 @@ class PaperBook:
             return
         if entry.seq > newest + 1:
             raise KafkaError(
-                f"book {self.name}: entries are missing between {newest} and {entry.seq}; run `quorum restore`"
+                f"book {self.name}: entries are missing between {newest} and {entry.seq}; run `quorum lake restore`"
             )
         if len(self._entries) >= MAX_WAITING:
             self.reread_from = offset

@@ -352,7 +352,7 @@ def _resume_offset(topic: str, offset: int, bounds: Mapping[str, tuple[int, int]
     if topic == JOURNAL:
         raise KafkaError(
             f"topic {JOURNAL} contains offsets {low:,} to {high:,}, but a saved state needs {offset:,}: it was "
-            "recreated or truncated; restore it from the lake (`quorum restore`)"
+            "recreated or truncated; restore it from the lake (`quorum lake restore`)"
         )
     log.error(
         "topic was recreated or truncated; reading it from its start",

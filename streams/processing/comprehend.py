@@ -59,7 +59,7 @@ class Spent(msgspec.Struct, frozen=True):
     usd: Decimal = NOTHING
 
 
-class Ledger(Protocol):
+class Spending(Protocol):
     """Stores what was spent across restarts."""
 
     def read(self) -> Spent:
@@ -69,8 +69,8 @@ class Ledger(Protocol):
         """Store a value. It is durable on return."""
 
 
-class KafkaLedger:
-    """A ledger in the metadata of a consumer group's offset."""
+class KafkaSpending:
+    """Spending, kept in the metadata of a consumer group's offset."""
 
     def __init__(self, kafka: Kafka) -> None:
         """Open no connection yet."""
@@ -125,7 +125,7 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
 
 def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Windows:
     """Return windows that measure texts by the lexicons and by Comprehend, up to a daily cap."""
-    reader = Reader(scorer, per_day_usd, KafkaLedger(kafka), partial(published_since, kafka))
+    reader = Reader(scorer, per_day_usd, KafkaSpending(kafka), partial(published_since, kafka))
     return sentiment_windows(reader.measure)
 
 
@@ -136,16 +136,16 @@ class Reader:
         self,
         scorer: Scorer,
         per_day_usd: Decimal,
-        ledger: Ledger,
+        spending: Spending,
         published: Callable[[int], Published],
         *,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
         """`published` returns, by id, the published results for hours that ended at a given time or later."""
-        self._scorer, self._cap, self._ledger, self._published, self._clock = (
+        self._scorer, self._cap, self._spending, self._published, self._clock = (
             scorer,
             per_day_usd,
-            ledger,
+            spending,
             published,
             clock,
         )
@@ -182,7 +182,7 @@ class Reader:
         if self._budget is None:
             self._known = self._published(hour.opened + INTERVAL_NS)
             budget = CappedBudget(BudgetSettings(per_day_usd=self._cap), _warn)
-            before = self._ledger.read()
+            before = self._spending.read()
             usd = min(before.usd, self._cap)
             budget.settle(budget.reserve(NAME, usd, before.day * NS_PER_DAY), usd)
             self._budget = budget
@@ -196,7 +196,7 @@ class Reader:
         calls = [texts[n : n + MAX_TEXTS] for n in range(0, len(texts), MAX_TEXTS)]
         hold = budget.reserve(NAME, sum(map(cost, calls), NOTHING), now)
         day = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
-        self._ledger.write(Spent(now // NS_PER_DAY, day))
+        self._spending.write(Spent(now // NS_PER_DAY, day))
         self._circuit.began(id, now)
         until = time.monotonic() + HOUR_S
         scores: list[float] = []

@@ -70,7 +70,7 @@ def test_the_venue_admits_only_its_own_token_over_http(server: Server, book: str
     token = server.token(name="http")
     own = {"authorization": f"Bearer {token}"}
     env = os.environ | {"QUORUM_TOKEN": token, "QUORUM_TOKEN_DIR": str(server.access.credentials._folder)}
-    command = [sys.executable, "-m", "quorum.cli", "mcp", "venue", "--api", server.url, "--http", "--port", "0"]
+    command = [sys.executable, "-m", "quorum.cli", "ops", "mcp", "venue", "--api", server.url, "--http", "--port", "0"]
 
     @asynccontextmanager
     async def over_http() -> AsyncIterator[Client]:
@@ -139,7 +139,7 @@ def test_refuses_to_start(
 ) -> None:
     monkeypatch.setenv("QUORUM_TOKEN", server.token(scope))
     kind, *options = command.split()
-    assert sentence in refusal("mcp", kind, "--api", server.url, *options)
+    assert sentence in refusal("ops", "mcp", kind, "--api", server.url, *options)
 
 
 def test_the_best_venue_has_the_best_fresh_price_after_costs(client: httpx2.Client, book: str) -> None:

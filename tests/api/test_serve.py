@@ -1,4 +1,4 @@
-"""`quorum serve` and `quorum token`, as a user runs them."""
+"""`quorum serve` and `quorum ops token`, as a user runs them."""
 
 from __future__ import annotations
 
@@ -64,21 +64,21 @@ def test_a_cluster_that_does_not_answer_is_one_sentence(run: Path, monkeypatch: 
 
 
 def test_tokens_are_issued_listed_and_revoked() -> None:
-    secret = quorum("token", "new", "bot", "--scope", "replay").out.strip()
+    secret = quorum("ops", "token", "bot", "--scope", "replay").out.strip()
     assert Credentials().find("token", secret) is not None
-    assert quorum("token", "list").out.endswith("UTC  read,replay\n")
-    assert "exists" in refusal("token", "new", "bot")
-    assert "not a scope" in refusal("token", "new", "other", "--scope", "admin")
-    assert "not a valid name" in refusal("token", "new", "other", "--sign-as", "../ann")
-    assert quorum("token", "revoke", "bot").code == 0
+    assert quorum("ops", "token").out.endswith("UTC  read,replay\n")
+    assert "exists" in refusal("ops", "token", "bot")
+    assert "not a scope" in refusal("ops", "token", "other", "--scope", "admin")
+    assert "not a valid name" in refusal("ops", "token", "other", "--sign-as", "../ann")
+    assert quorum("ops", "token", "--revoke", "bot").code == 0
     assert Credentials().find("token", secret) is None
-    assert "no token" in refusal("token", "revoke", "bot")
+    assert "no token" in refusal("ops", "token", "--revoke", "bot")
 
 
 def test_only_your_own_link_signs_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(getpass, "getuser", lambda: "me")
-    for arguments in (["link"], ["link", "ann"], ["new", "bob"], ["new", "cron", "--sign-as", "bob"]):
-        quorum("token", *arguments)
+    for arguments in (["--link"], ["ann", "--link"], ["bob"], ["cron", "--sign-as", "bob"]):
+        quorum("ops", "token", *arguments)
     assert {each.name: each.signs_as for each in Credentials().all()} == {
         "me": "me",
         "ann": "",

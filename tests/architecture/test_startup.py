@@ -37,7 +37,7 @@ def loaded(*args: str, prints: str = "Usage: quorum") -> frozenset[str]:
     return frozenset(ended.stderr.split())
 
 
-@pytest.mark.parametrize("args", ["--help", "replay --help", "schema --help"])
+@pytest.mark.parametrize("args", ["--help", "replay --help", "data --help", "control --help", "ops --help"])
 def test_help_loads_no_slow_packages(args: str) -> None:
     assert loaded(*args.split()) & NEEDED_LATER == frozenset()
 

@@ -31,8 +31,8 @@ REMEDIES = {
     "open-breaker": RESUME,
     "waiting-trade": f"""
         set -- $(quorum control pending drill)
-        if [ "$3" = 0.01 ]; then quorum control approve drill $1 {WAIT}
-        else quorum control decline drill $1 {WAIT}; fi""",
+        if [ "$4" = 0.01 ]; then quorum control approve drill $2 {WAIT}
+        else quorum control decline drill $2 {WAIT}; fi""",
     "model-outage": f"""
         quorum models test drill.yaml --model spare --yes
         {EDIT} 's|- first|- spare|' drill.yaml; {APPLY}""",

@@ -1,4 +1,4 @@
-"""`quorum conformance`: input checks, supervision of the executor under test, and printed findings."""
+"""`quorum venue conformance`: input checks, supervision of the executor under test, and printed findings."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.live.conformance import Supervised, print_findings
+from quorum.cli.venue.conformance import Supervised, print_findings
 from quorum.schemas.errors import QuorumError
-from quorum.streams.conformance.rules import judge
+from quorum.streams.conformance.requirements import judge
 from tests.cli.commands import EXAMPLES, refusal
 from tests.patience import wait_for
 from tests.streams.executors import CancelsWhatIsFilled, Forgets, Honest, Unreadable, played_to
@@ -28,11 +28,11 @@ BOOK = EXAMPLES / "btc.yaml"
     ],
 )
 def test_rejects_an_invalid_price_or_quantity(option: str, value: str, error: str) -> None:
-    assert refusal("conformance", "executor", BOOK, option, value) == error
+    assert refusal("venue", "conformance", BOOK, option, value) == error
 
 
 def test_rejects_a_missing_book(tmp_path: Path) -> None:
-    assert "no such file" in refusal("conformance", "executor", tmp_path / "none.yaml")
+    assert "no such file" in refusal("venue", "conformance", tmp_path / "none.yaml")
 
 
 def test_rejects_an_executor_command_that_does_not_exist() -> None:
@@ -61,13 +61,13 @@ def test_a_dead_executor_is_restarted_until_the_kit_exits(tmp_path: Path) -> Non
         (Unreadable, ["readable: OrderFilled.price", "The test ended at the first record"]),
     ],
 )
-def test_findings_name_the_broken_rule_order_and_record(
+def test_findings_name_the_broken_requirement_order_and_record(
     kind: type[Honest], texts: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "200")
     findings = judge(*played_to(kind()))
     print_findings(findings)
     out = capsys.readouterr().out
-    assert all(finding.rule in out and finding.promise in out for finding in findings)
+    assert all(finding.requirement in out and finding.promise in out for finding in findings)
     assert ("broken" in out) == bool(texts)
     assert all(text in out for text in texts)

@@ -39,7 +39,7 @@ def test_no_command_opens_a_bucket_that_only_the_run_names(run: Path, tmp_path: 
     order = next(RunDir(run).events("orders", OrderRequested))
     assert without_a_bucket("why", verdict.id, "--run", run).code == 0
     assert without_a_bucket("why", order.id, "--run", run).code == 0
-    assert without_a_bucket("sql", "select count(*) from order_filled", "--run", run).code == 0
+    assert without_a_bucket("data", "sql", "select count(*) from order_filled", "--run", run).code == 0
     assert without_a_bucket("models", "dataset", run, "--out", tmp_path / "data").code == 0
     refused = without_a_bucket("audit", run)
     assert refused.code == 2

@@ -1,4 +1,4 @@
-"""`quorum control` and `quorum letters`: checks before a command is sent, and what is printed."""
+"""`quorum control` and `quorum ops letters`: checks before a command is sent, and what is printed."""
 
 from __future__ import annotations
 
@@ -10,38 +10,17 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from quorum.cli.live import letters
-from quorum.cli.live.control import chosen, described, envelope, send
-from quorum.cli.live.letters import escaped, line_of
-from quorum.schemas.errors import QuorumError
+from quorum.cli.live.control import envelope, send
+from quorum.cli.live.pending import trade_line
+from quorum.cli.ops import letters
+from quorum.cli.ops.letters import escaped, line_of
 from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.operations import RecordRefused
 from quorum.streams.ops.outcome import Outcome
 from tests.agents.builders import BTC, at
-from tests.cli.commands import quorum, refusal
+from tests.cli.commands import ROOT, quorum, refusal
 from tests.streams.test_overview import event
-
-OPEN = ["aa11", "aa22", "bb33"]
-
-
-def test_a_confirmation_is_found_by_its_id_or_a_unique_prefix() -> None:
-    assert chosen(OPEN, "aa11", "b") == "aa11"
-    assert chosen(OPEN, "b", "b") == "bb33"
-
-
-@pytest.mark.parametrize(
-    ("prefix", "error"),
-    [
-        ("aa", "2 open confirmations of b begin with 'aa'"),
-        ("c", "no open confirmation of b begins with 'c'; available: aa11, aa22, bb33"),
-    ],
-)
-def test_rejects_an_ambiguous_or_unknown_confirmation_prefix(prefix: str, error: str) -> None:
-    with pytest.raises(QuorumError, match=error):
-        chosen(OPEN, prefix, "b")
-    with pytest.raises(QuorumError, match="available: none"):
-        chosen([], prefix, "b")
 
 
 def test_an_open_confirmation_shows_side_size_notional_and_expiry() -> None:
@@ -56,10 +35,10 @@ def test_an_open_confirmation_shows_side_size_notional_and_expiry() -> None:
         expires_at=at(1),
     )
     assert isinstance(asked, ConfirmationRequested)
-    assert described(asked, at(0)) == f"c1  sell 0.50 {BTC}, notional 21,000.5, lapses in 60 s"
+    assert trade_line(asked, at(0)) == f"c1  sell 0.50 {BTC}, notional 21,000.5, lapses in 60 s"
     manual = replace(asked, request="r1", closes=asked.quantity)
-    assert f"c1  sell 0.50 {BTC} to be flat, " in described(replace(manual, target="flat"), at(0))
-    reversal = described(replace(manual, target="short"), at(0))
+    assert f"c1  sell 0.50 {BTC} to be flat, " in trade_line(replace(manual, target="flat"), at(0))
+    reversal = trade_line(replace(manual, target="short"), at(0))
     assert f"close the position of 0.50, then sell 0.50 {BTC} to be short" in reversal
 
 
@@ -97,13 +76,47 @@ def test_duplicate_dead_letters_are_listed_only_on_request(monkeypatch: pytest.M
     reasons = ["news/0/8: is a duplicate of an event taken before", "record is no JSON"]
     found = [event(RecordRefused, 1, position="news/0/8", reason=reason, payload=b"") for reason in reasons]
     monkeypatch.setattr(letters, "_newest_first", lambda: iter(found))
-    listed = quorum("letters", "list").out
+    listed = quorum("ops", "letters").out
     assert reasons[0] not in listed
     assert "1 duplicates not shown" in listed
-    assert reasons[0] in quorum("letters", "list", "--duplicates").out
+    assert reasons[0] in quorum("ops", "letters", "--duplicates").out
 
 
 def test_the_keys_of_two_operators_fit_under_one_heading(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    lines = "".join(quorum("control", "key", "--operator", name).out for name in ("ann", "bob"))
+    lines = "".join(quorum("ops", "key", "--operator", name).out for name in ("ann", "bob"))
     assert list(yaml.safe_load(f"operators:\n{lines}")["operators"]) == ["ann", "bob"]
+
+
+@pytest.mark.parametrize(
+    ("command", "named"),
+    [
+        ("control pause btc.yaml", "btc.yaml"),
+        ("control pending btc.yaml", "btc.yaml"),
+        ("control learn btc --set cash=1", "--set"),
+        ("books rename btc BTC", "BTC"),
+        ("books apply none.yaml", "none.yaml"),
+        ("books apply examples/btc.yaml --set risk.none=1", "risk.none"),
+        ("books apply examples/btc.yaml --dry-run --yes", "--yes"),
+        ("live examples/btc.yaml --set risk.none=1", "risk.none"),
+        ("venue check examples/btc.yaml --set risk.none=1", "risk.none"),
+        ("venue reconcile examples/btc.yaml", "accounts"),
+        ("venue reconcile btc --set cash=1", "--set"),
+        ("lake setup s3://a/b --athena c --lock governance", "--lock"),
+        ("data schema BarClosed --check", "--check"),
+        ("ops worker desk --set cash=1", "--set"),
+        ("ops worker desk examples/btc.yaml --set risk.none=1", "risk.none"),
+        ("ops acl --print --apply", "--apply"),
+        ("ops acl --yes", "--yes"),
+        ("ops alerts examples/alerts.yaml --channel team", "--channel"),
+        ("ops letters 17", "17"),
+        ("ops token --revoke", "NAME"),
+        ("ops token --scope operate", "--scope"),
+        ("ops token ann --read-only", "--read-only"),
+        ("ops mcp analyst --trading", "--trading"),
+    ],
+)
+def test_a_mistake_is_refused_before_any_connection(command: str, named: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(ROOT)
+    monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", "127.0.0.1:1")  # a connection would end with exit code 3
+    assert named in refusal(*command.split())

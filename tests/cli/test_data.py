@@ -1,4 +1,4 @@
-"""`quorum data check` and `quorum data show`: output and exit codes."""
+"""`quorum data check`: its map, its findings and its exit codes."""
 
 from __future__ import annotations
 
@@ -61,18 +61,17 @@ def test_data_check_prints_json(tmp_path: Path) -> None:
 def test_markup_in_instrument_names_is_printed_literally(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "160")
     holed(tmp_path, HOSTILE)
-    assert HOSTILE in quorum("data", "check", tmp_path).out
-    assert HOSTILE in quorum("data", "show", tmp_path).out
-    assert quorum("data", "show", tmp_path, "--html", tmp_path / "page.html").code == 0
+    assert quorum("data", "check", tmp_path).out.count(HOSTILE) == 2, "in the map and in the findings"
+    assert quorum("data", "check", tmp_path, "--html", tmp_path / "page.html").code == 0
     page = (tmp_path / "page.html").read_text()
     assert "<script>alert(1)" not in page
     assert "&lt;script&gt;alert(1)&lt;/script&gt;[red]@x bars 1m" in page
 
 
-def test_data_show_draws_one_line_per_series_with_its_gaps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_map_has_one_line_per_series_with_its_gaps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "100")
     archive(holed(tmp_path), tweets=[tweet("a"), tweet("b")])
-    tweets, bars, axis, legend = quorum("data", "show", tmp_path).out.splitlines()
+    tweets, bars, axis, legend = quorum("data", "check", tmp_path).out.splitlines()[:4]
     assert bars == f"{BTC} bars 1m ████▓▓▓▓{'████' * 8} 599"
     assert tweets.split()[:2] == ["BTC", "tweets"]
     assert set(tweets.split()[2]) == {"█", "·"}
@@ -81,20 +80,20 @@ def test_data_show_draws_one_line_per_series_with_its_gaps(tmp_path: Path, monke
 
 
 @pytest.mark.parametrize(("width", "days"), [("60", "a cell is"), ("300", "a cell is")])
-def test_data_show_fits_the_terminal_width(
+def test_the_map_fits_the_terminal_width(
     width: str, days: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", width)
     archive(tmp_path, bars=[bar(day=day) for day in range(400)])
-    out = quorum("data", "show", tmp_path).out
-    assert max(map(len, out.splitlines())) <= int(width)
+    out = quorum("data", "check", tmp_path).out
+    assert max(map(len, out.splitlines()[:2])) <= int(width)
     assert days in out
 
 
 def test_the_html_page_works_offline_and_names_every_series(tmp_path: Path) -> None:
     page = tmp_path / "page.html"
-    result = quorum("data", "show", EXAMPLES / "archive", "--html", page)
-    assert result.out == f"{page}: 6 series\n"
+    result = quorum("data", "check", EXAMPLES / "archive", "--html", page)
+    assert result.err == f"{page}: 6 series\n"
     text = page.read_text()
     assert "default-src &#39;none&#39;" in text
     assert all(f"{key}/USD@synthetic bars 1m" in text for key in ("BTC", "ETH"))
@@ -103,5 +102,13 @@ def test_the_html_page_works_offline_and_names_every_series(tmp_path: Path) -> N
 
 def test_rejects_a_bad_path_in_one_sentence(tmp_path: Path) -> None:
     assert "contains no archive" in refusal("data", "check", tmp_path)
-    assert "contains no archive" in refusal("data", "show", tmp_path / "none")
-    assert "cannot be written" in refusal("data", "show", EXAMPLES / "archive", "--html", tmp_path / "no" / "page.html")
+    assert "contains no archive" in refusal("data", "check", tmp_path / "none")
+    assert "cannot be written" in refusal(
+        "data", "check", EXAMPLES / "archive", "--html", tmp_path / "no" / "page.html"
+    )
+
+
+def test_an_unreadable_file_does_not_hide_the_findings(tmp_path: Path) -> None:
+    next(holed(tmp_path).rglob("*.parquet")).write_bytes(b"torn")
+    result = quorum("data", "check", tmp_path)
+    assert (result.code, "faulty files 1" in result.out) == (0, True), result

@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from quorum.cli.drills import ADDRESS
-from quorum.cli.drills.incidents import DRILLS
+from quorum.cli.ops.drills import ADDRESS
+from quorum.cli.ops.drills.incidents import DRILLS
 from quorum.connectors.alerts.message import KINDS
 from tests.cli.commands import ROOT, quorum, refusal
 from tests.cli.drills import REMEDIES
@@ -19,7 +19,7 @@ INDEX = PAGES.pop("README")
 
 def test_every_page_has_a_drill_and_is_in_the_index() -> None:
     assert PAGES.keys() == DRILLS.keys() == REMEDIES.keys() == set(re.findall(r"\| \[(\S+)\]\(\1\.md\) \|", INDEX))
-    assert [line.split()[0] for line in quorum("drill").out.splitlines()] == list(DRILLS)
+    assert [line.split()[0] for line in quorum("ops", "drill").out.splitlines()] == list(DRILLS)
 
 
 def test_every_alert_names_a_page_that_quotes_it() -> None:
@@ -35,7 +35,7 @@ def test_a_remedy_uses_only_commands_from_its_page(name: str) -> None:
 
 
 def test_mistakes_get_one_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "choose one of stopped-book, " in refusal("drill", "stoped-book")
-    assert "this shell is in no drill" in refusal("drill", "done")
+    assert "choose one of stopped-book, " in refusal("ops", "drill", "stoped-book")
+    assert "this shell is in no drill" in refusal("ops", "drill", "done")
     monkeypatch.setenv(ADDRESS, "http://127.0.0.1:9/token")
-    assert "the drill has ended" in refusal("drill", "restart", "desk")
+    assert "the drill has ended" in refusal("ops", "drill", "restart", "desk")

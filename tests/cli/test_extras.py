@@ -18,15 +18,15 @@ RUN = "import sys; sys.modules[{module!r}] = None; from quorum.cli.main import r
 @pytest.mark.parametrize(
     ("module", "command"),
     [
-        ("duckdb", ("sql", "select 1", "--run", "tests/golden/session")),
+        ("duckdb", ("data", "sql", "select 1", "--run", "tests/golden/session")),
         ("confluent_kafka", ("status", "--once")),
-        ("ccxt", ("backfill", "ohlcv", "--exchange", "kraken", "--symbol", "BTC/USD", "--since", "2024-01-01")),
+        ("ccxt", ("data", "download", "ohlcv", "--exchange=kraken", "--symbol=BTC/USD", "--since=2024-01-01")),
     ],
 )
 def test_a_missing_package_is_reported_with_the_extra_to_install(
     module: str, command: tuple[str, ...], tmp_path: Path
 ) -> None:
-    into = ("--into", str(tmp_path)) if command[0] == "backfill" else ()
+    into = ("--into", str(tmp_path)) if "download" in command else ()
     line = [sys.executable, "-c", RUN.format(module=module), *command, *into]
     result = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 2

@@ -15,11 +15,11 @@ TWO = """feeds:
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
-        (("worker", "feed", "a"), "name one feed and the file that defines it"),
-        (("worker", "feed", "c", "--feeds", "{}"), "has no feed c; it defines a, b"),
-        (("worker", "feed", "b", "--feeds", "{}"), "exchange nowhere: not supported by ccxt"),
-        (("worker", "feed", "a", "--feeds", "nowhere.yaml"), "nowhere.yaml: cannot be read"),
-        (("worker", "desk", "--feeds", "{}"), "--feeds applies only to `quorum worker feed NAME`"),
+        (("ops", "worker", "feed", "a"), "name one feed and the file that defines it"),
+        (("ops", "worker", "feed", "c", "--feeds", "{}"), "has no feed c; it defines a, b"),
+        (("ops", "worker", "feed", "b", "--feeds", "{}"), "exchange nowhere: not supported by ccxt"),
+        (("ops", "worker", "feed", "a", "--feeds", "nowhere.yaml"), "nowhere.yaml: cannot be read"),
+        (("ops", "worker", "desk", "--feeds", "{}"), "--feeds applies only to `quorum ops worker feed NAME`"),
     ],
 )
 def test_rejects_a_feed_that_cannot_run_in_one_sentence(

@@ -117,7 +117,7 @@ def test_the_book_of_a_run_cannot_name_a_file_next_to_it() -> None:
     assert "is never run" in refusal("models", "test", "book.json")
 
 
-@pytest.mark.parametrize("command", ["live", "worker gateway", "books apply", "books plan"])
+@pytest.mark.parametrize("command", ["live", "ops worker gateway", "books apply", "books apply --dry-run"])
 def test_commands_that_run_a_book_trust_its_files(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     import_module("quorum.streams.live")  # first, so that no module imports a mock and keeps it
     import_module("quorum.streams.ops.changes")
@@ -129,7 +129,7 @@ def test_commands_that_run_a_book_trust_its_files(command: str, monkeypatch: pyt
     monkeypatch.setattr("quorum.streams.shutdown.stop_on_signal", Mock(side_effect=QuorumError("would run now")))
     write_book()
     assert quorum(*command.split(), "book.yaml").err in ("", "quorum: would run now\n")
-    assert is_trusted(Code.of("mine.py", IMPURE)) == (command != "books plan")
+    assert is_trusted(Code.of("mine.py", IMPURE)) == (command != "books apply --dry-run")
     assert not Path("ran").exists()
 
 

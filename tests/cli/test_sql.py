@@ -1,4 +1,4 @@
-"""`quorum sql`, `quorum lake build`, `quorum lake ddl` and the options of the bars and sentiment workers."""
+"""`quorum data sql`, `quorum lake build`, Athena's tables, and the options of the bars and sentiment workers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SLOW = "SELECT count(*) FROM range(1000000000) a, range(1000000000) b WHERE a.ra
 
 
 def test_sql_prints_a_table_and_cuts_it_at_the_limit() -> None:
-    result = quorum("sql", ORDERS, "--run", SESSION, "--limit", "2")
+    result = quorum("data", "sql", ORDERS, "--run", SESSION, "--limit", "2")
     assert result.code == 0
     assert "quantity" in result.out
     assert result.out.splitlines()[-1] == "2 rows; there are more: use --limit N, or --format csv for all"
@@ -36,11 +36,14 @@ def test_sql_prints_a_table_and_cuts_it_at_the_limit() -> None:
 
 
 def test_csv_json_and_parquet_contain_the_same_rows(tmp_path: Path) -> None:
-    result = quorum("sql", ORDERS, "--run", SESSION, "--format", "csv")
+    result = quorum("data", "sql", ORDERS, "--run", SESSION, "--format", "csv")
     rows = list(csv.DictReader(StringIO(result.out)))
-    lines = [json.loads(line) for line in quorum("sql", ORDERS, "--run", SESSION, "--format", "json").out.splitlines()]
+    lines = [
+        json.loads(line)
+        for line in quorum("data", "sql", ORDERS, "--run", SESSION, "--format", "json").out.splitlines()
+    ]
     out = tmp_path / "orders.parquet"
-    assert quorum("sql", ORDERS, "--run", SESSION, "--format", "parquet", "--out", out).code == 0
+    assert quorum("data", "sql", ORDERS, "--run", SESSION, "--format", "parquet", "--out", out).code == 0
     table = pq.ParquetFile(out).read().to_pylist()
     assert len(rows) == len(lines) == len(table) > 1
     for row, line, stored in zip(rows, lines, table, strict=True):
@@ -51,19 +54,19 @@ def test_csv_json_and_parquet_contain_the_same_rows(tmp_path: Path) -> None:
 
 def test_a_dash_reads_the_statement_from_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", StringIO("SELECT 40 + 2 AS n"))
-    assert quorum("sql", "-", "--run", SESSION, "--format", "csv").out == "n\n42\n"
+    assert quorum("data", "sql", "-", "--run", SESSION, "--format", "csv").out == "n\n42\n"
 
 
 def test_query_results_are_printed_with_control_characters_escaped() -> None:
-    result = quorum("sql", "SELECT chr(27) || '[2J[bold]x[/bold]' AS t", "--run", SESSION)
+    result = quorum("data", "sql", "SELECT chr(27) || '[2J[bold]x[/bold]' AS t", "--run", SESSION)
     assert "\x1b" not in result.out
     assert "[bold]x[/bold]" in result.out
 
 
 def test_built_in_queries_are_listed_and_run_by_name() -> None:
-    listed = quorum("sql", "--query", "list").out
+    listed = quorum("data", "sql", "--query", "list").out
     assert [line.split()[0] for line in listed.splitlines()] == list(WORKED)
-    result = quorum("sql", "--query", "accuracy", "--run", SESSION, "--format", "csv")
+    result = quorum("data", "sql", "--query", "accuracy", "--run", SESSION, "--format", "csv")
     assert result.out.startswith("model,predictions,")
     assert "vader," in result.out
 
@@ -84,7 +87,7 @@ def test_built_in_queries_are_listed_and_run_by_name() -> None:
     ],
 )
 def test_rejects_a_bad_query_or_option_in_one_sentence(args: tuple[str, ...], reason: str) -> None:
-    assert reason in refusal("sql", *args)
+    assert reason in refusal("data", "sql", *args)
 
 
 def test_ctrl_c_interrupts_a_running_query(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,7 +100,7 @@ def test_ctrl_c_interrupts_a_running_query(monkeypatch: pytest.MonkeyPatch) -> N
         return wait(connection, call, *args)
 
     monkeypatch.setattr(database, "_run_interruptible", interrupted)
-    result = quorum("sql", SLOW, "--run", SESSION)
+    result = quorum("data", "sql", SLOW, "--run", SESSION)
     assert (result.code, result.out, result.err) == (130, "", "quorum: interrupted\n")
 
 
@@ -108,7 +111,7 @@ def test_lake_build_makes_processed_bars_that_sql_can_read(tmp_path: Path) -> No
     assert "bars of 1m" in result.out
     assert "too late for their bar" in result.out
     for view in ("processed_bars", "processed_indicators"):
-        asked = quorum("sql", f"SELECT DISTINCT day FROM {view}", "--lake", tmp_path, "--format", "csv")
+        asked = quorum("data", "sql", f"SELECT DISTINCT day FROM {view}", "--lake", tmp_path, "--format", "csv")
         assert asked.out == "day\n3\n"
     assert "is not a date" in refusal("lake", "build", tmp_path, "--from", "yesterday")
     assert "contains no ticks" in refusal("lake", "build", tmp_path / "none")
@@ -127,17 +130,17 @@ def test_a_lake_in_s3_gives_the_same_results_as_a_folder(s3_lake: str, tmp_path:
     )
     for query in ("SELECT key, count(*) AS n FROM trade_ticked WHERE day = 3 GROUP BY ALL ORDER BY ALL", "SHOW TABLES"):
         there, here = (
-            quorum("sql", query, "--lake", where, "--format", "csv") for where in (s3_lake, tmp_path / "lake")
+            quorum("data", "sql", query, "--lake", where, "--format", "csv") for where in (s3_lake, tmp_path / "lake")
         )
         assert there == here
         assert there.code == 0
 
 
 def test_lake_ddl_uses_the_location_of_the_lake() -> None:
-    result = quorum("lake", "ddl", "s3://bucket/lake", "--database", "desk")
+    result = quorum("lake", "setup", "s3://bucket/lake", "--athena", "desk")
     assert result.out.startswith("CREATE DATABASE IF NOT EXISTS `desk`;")
     assert "LOCATION 's3://bucket/lake/raw/ticks/'" in result.out
-    assert "Athena reads from a bucket" in refusal("lake", "ddl", "somewhere")
+    assert "Athena reads from a bucket" in refusal("lake", "setup", "somewhere", "--athena", "desk")
 
 
 @pytest.mark.parametrize(
@@ -152,7 +155,7 @@ def test_lake_ddl_uses_the_location_of_the_lake() -> None:
 def test_bars_and_sentiment_workers_reject_books_and_lake_options(
     role: str, extra: tuple[str, ...], reason: str
 ) -> None:
-    assert reason in refusal("worker", role, *extra)
+    assert reason in refusal("ops", "worker", role, *extra)
 
 
 @pytest.mark.parametrize(
@@ -165,9 +168,9 @@ def test_bars_and_sentiment_workers_reject_books_and_lake_options(
     ],
 )
 def test_comprehend_requires_the_sentiment_role_and_a_daily_cap(options: tuple[str, ...]) -> None:
-    assert "--comprehend and --per-day-usd go together" in refusal("worker", *options)
+    assert "--comprehend and --per-day-usd go together" in refusal("ops", "worker", *options)
 
 
 @pytest.mark.parametrize("usd", ["0", "-1", "nan", "inf", "much"])
 def test_rejects_a_daily_cap_that_is_not_above_zero(usd: str) -> None:
-    assert "must be an amount above 0" in refusal("worker", "sentiment", "--comprehend", "--per-day-usd", usd)
+    assert "must be an amount above 0" in refusal("ops", "worker", "sentiment", "--comprehend", "--per-day-usd", usd)

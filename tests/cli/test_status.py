@@ -147,7 +147,7 @@ def test_the_json_document_contains_exact_decimals() -> None:
     assert book["alert"]["text"] == HOSTILE  # type: ignore[index]
 
 
-@pytest.mark.parametrize("command", [("status", "--once"), ("letters", "list"), ("control", "pause", "my")])
+@pytest.mark.parametrize("command", [("status", "--once"), ("ops", "letters"), ("control", "pause", "my")])
 def test_a_missing_ca_file_is_reported_in_one_sentence(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, command: tuple[str, ...]
 ) -> None:

@@ -95,7 +95,7 @@ def run(tmp_path: Path) -> Path:
 OPENED = {
     "audit": ("audit", "RUN"),
     "why": ("why", "0", "--run", "RUN"),
-    "sql": ("sql", "select * from order_requested", "--run", "RUN"),
+    "sql": ("data", "sql", "select * from order_requested", "--run", "RUN"),
     "dataset": ("models", "dataset", "RUN", "--out", "DATA"),
     "replay": ("replay", str(SESSION / "book.yaml"), "--verdicts", "RUN", "--out", "DATA"),
 }

@@ -275,7 +275,7 @@ def test_routes_filter_and_hold() -> None:
     ],
 )
 def test_a_mistake_in_the_file_gets_one_sentence(settings: dict[str, Any], reason: str, tmp_path: Path) -> None:
-    error = refusal("worker", "alerts", write(tmp_path / "routes.yaml", **settings))
+    error = refusal("ops", "worker", "alerts", write(tmp_path / "routes.yaml", **settings))
     assert reason in error
     assert "s3cret" not in error
 
@@ -286,13 +286,13 @@ def test_the_example_is_valid_with_all_of_its_options(tmp_path: Path) -> None:
     everything = "\n".join(lines).replace("- to: [pager]", "- to: [pager, phone, club, mail, aws, mine]")
     (tmp_path / "all.yaml").write_text(f"{head}\nchannels:{everything}")
     assert len({type(each) for each in load_routes(tmp_path / "all.yaml").channels.values()}) == 7
-    assert "nobody" in quorum("alerts", "routes", EXAMPLES / "alerts.yaml").out
+    assert "nobody" in quorum("ops", "alerts", EXAMPLES / "alerts.yaml").out
 
 
 def test_the_test_command_tries_every_channel(http: HttpReceiver, tmp_path: Path) -> None:
     unset = {"kind": "slack", "url_env": "QUORUM_ALERT_UNSET"}
     path = write(tmp_path / "routes.yaml", channels={"a": unset, "b": HOOK}, routes=[{"to": ["a", "b"]}])
-    result = quorum("alerts", "test", path)
+    result = quorum("ops", "alerts", "--test", path)
     assert (result.code, [line[:9] for line in result.out.splitlines()]) == (1, ["a: FAILED", "b: accept"])
-    assert quorum("alerts", "test", path, "--channel", "b").code == 0
+    assert quorum("ops", "alerts", "--test", path, "--channel", "b").code == 0
     assert len(http.received) == 2

@@ -54,7 +54,9 @@ def test_every_image_is_pinned_by_digest() -> None:
 
 def test_every_role_has_a_worker(composition: dict[str, Any]) -> None:
     commands = {name: service["command"] for name, service in composition["services"].items() if "build" in service}
-    assert {name: command[:2] for name, command in commands.items()} == {name: ["worker", name] for name in WORKERS}
+    assert {name: command[:3] for name, command in commands.items()} == {
+        name: ["ops", "worker", name] for name in WORKERS
+    }
 
 
 def test_ports_are_published_only_on_localhost(composition: dict[str, Any]) -> None:

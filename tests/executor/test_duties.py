@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.executor import ledger
+from quorum.agents.executor import log
 from quorum.agents.executor.state import sealed
 from quorum.connectors.testvenue.direct import DirectVenue
 from quorum.connectors.testvenue.engine import Engine
@@ -351,8 +351,8 @@ def test_calls_are_few_at_rest_and_in_an_outage() -> None:
 
 
 def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ledger, "MAX_SEEN", 8)
-    monkeypatch.setattr(ledger, "MAX_PAST", 8)
+    monkeypatch.setattr(log, "MAX_SEEN", 8)
+    monkeypatch.setattr(log, "MAX_PAST", 8)
     case = Case()
     for number in range(20):
         case.order(f"entry {number}")

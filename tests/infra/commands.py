@@ -7,8 +7,8 @@ from typing import Any, get_args, get_type_hints
 
 import typer
 
-from quorum.cli.live.live import _check_options, worker
 from quorum.cli.main import app
+from quorum.cli.ops.worker import _check_options, worker
 from quorum.streams.kafka.settings import Kafka, kafka_from
 
 COMMAND_LINE = typer.main.get_command(app)
@@ -21,13 +21,13 @@ def parse(arguments: Sequence[str]) -> dict[str, Any]:
     while hasattr(command, "commands"):
         command = command.get_command(None, rest.pop(0))
     found: dict[str, Any] = command.make_context("quorum", rest).params
-    if arguments[0] == "worker":
+    if list(arguments[:2]) == ["ops", "worker"]:
         _check_options(*(found[name] for name in ("role", "subject", "feeds", "lake", "topics")))
     return found
 
 
 def worker_roles() -> set[str]:
-    """Return the roles that `quorum worker` offers."""
+    """Return the roles that `quorum ops worker` offers."""
     return set(get_args(get_type_hints(worker)["role"]))
 
 

@@ -115,11 +115,11 @@ def test_every_task_starts_with_a_command_that_quorum_accepts(state: dict[str, A
         settings, parameters = variables(container), parse(container["command"])
         logins[name] = re.findall(r"/kafka/(\w+)", settings.pop("QUORUM_KAFKA_PASSWORD_SECRET"))[0]
         assert kafka_of(settings).security == "sasl_ssl"
-        if container["command"][0] == "worker":
+        if "worker" in container["command"]:
             assert logins[name] in user_of(parameters)
             assert parameters["name"] == name
             assert f":{parameters['port']}/healthz" in container["healthCheck"]["command"][-1]
-    assert {each["command"][1] for each in tasks.values() if each["command"][0] == "worker"} == worker_roles()
+    assert {each["command"][2] for each in tasks.values() if "worker" in each["command"]} == worker_roles()
 
     granted = [pair.split("=") for pair in parse(tasks["admin"]["command"])["user"]]
     assert {role for role, _ in granted} == set(get_args(Role))

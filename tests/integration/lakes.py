@@ -192,9 +192,9 @@ def archiving(kafka: Kafka, store: Store, every_s: float = 0.2, topics: tuple[st
 
 
 def start_archiver(kafka: Kafka, where: str, log: Path, *arguments: str, **environment: str) -> subprocess.Popen[bytes]:
-    """Start `quorum worker archiver` in its own process."""
+    """Start `quorum ops worker archiver` in its own process."""
     connection = {ENVIRONMENT + "BOOTSTRAP": kafka.bootstrap, ENVIRONMENT + "NAMESPACE": kafka.namespace}
-    command = [sys.executable, "-m", "quorum.cli", "worker", "archiver", "--lake", where, *arguments]
+    command = [sys.executable, "-m", "quorum.cli", "ops", "worker", "archiver", "--lake", where, *arguments]
     with log.open("ab") as output:
         return subprocess.Popen(
             command, cwd=ROOT, env={**os.environ, **connection, **environment}, stdout=output, stderr=output

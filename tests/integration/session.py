@@ -140,7 +140,8 @@ class Session:
             "--from",
             "earliest",
         ]
-        path = self.folder / f"{'-'.join(arguments[:2]).strip('-')}-{len(self._workers)}.log"
+        words = arguments[1:] if arguments[0] == "ops" else arguments
+        path = self.folder / f"{'-'.join(words[:2]).strip('-')}-{len(self._workers)}.log"
         with path.open("wb") as log:
             worker = subprocess.Popen(command, cwd=self.root, env=self.environment(*arguments), stdout=log, stderr=log)
         self._workers.append(worker)

@@ -148,8 +148,8 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
     bad: list[tuple[str, bytes | None, str]] = []
 
     try:
-        session.start("worker", "sequencer")
-        session.start("worker", "desk")
+        session.start("ops", "worker", "sequencer")
+        session.start("ops", "worker", "desk")
         for kind, fields in GOOD:
             topic = TOPICS_OF[kind][-1]
             for value, reason in invalid_variants(kind, fields):
@@ -188,7 +188,7 @@ def test_a_restarted_sequencer_still_rejects_duplicates(kafka: Kafka, tmp_path: 
     session.books = [tmp_path / "alpha.yaml"]
     first = good(*GOOD[2], "first")
     try:
-        sequencer, _ = session.start("worker", "sequencer"), session.start("worker", "desk")
+        sequencer, _ = session.start("ops", "worker", "sequencer"), session.start("ops", "worker", "desk")
         session.send_unchanged(first)
         # More journal records than a new sequencer reads to find its position.
         for n in range(100):
@@ -196,7 +196,7 @@ def test_a_restarted_sequencer_still_rejects_duplicates(kafka: Kafka, tmp_path: 
             time.sleep(0.02)
         session.wait_until_processed(book)
         session.kill(sequencer)
-        session.start("worker", "sequencer")
+        session.start("ops", "worker", "sequencer")
         session.send_unchanged(first)
         (letter,) = wait_for_letters(session, 1)
         export(kafka, book.name, tmp_path / "run")

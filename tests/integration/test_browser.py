@@ -209,7 +209,7 @@ def test_a_lesson_is_approved_in_the_inbox(tab: Page, kafka: Kafka, monkeypatch:
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
     monkeypatch.setattr("quorum.agents.pipeline.Trades", experienced())
     with serving_live(kafka, make_book(name="btc", models=0, lessons=LEARN)) as server, closing(tab.context):
-        assert patiently("nightly", "btc").code == 0
+        assert patiently("control", "learn", "btc").code == 0
         let_commands_wait(tab, PATIENCE_S)
         server.log_in(tab)
         visit(tab, "inbox")

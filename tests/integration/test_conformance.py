@@ -22,7 +22,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.streams.conformance.player import Settings
-from quorum.streams.conformance.rules import judge
+from quorum.streams.conformance.requirements import judge
 from quorum.streams.conformance.script import play
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
@@ -33,14 +33,14 @@ from tests.streams.accounts import REAL_BOOK
 
 QUORUM = [sys.executable, "-c", "from quorum.cli.main import run; run()"]
 FILLS_WHOLE = {"rest"}
-"""Rules that an executor cannot show if it fills every entry at once."""
+"""Requirements that an executor cannot show if it fills every entry at once."""
 
 
 def not_shown(kafka: Kafka, book: Path, run: list[str]) -> set[str]:
-    """Run the script against an executor, assert that it breaks no rule, and return the rules that were not shown."""
+    """Run the script against an executor, assert that it breaks no requirement, and return those not shown."""
     connection = {"BOOTSTRAP": kafka.bootstrap, "NAMESPACE": kafka.namespace}
     completed = subprocess.run(
-        [*QUORUM, "conformance", "executor", str(book), "--json", "--run", shlex.join(run)],
+        [*QUORUM, "venue", "conformance", str(book), "--json", "--run", shlex.join(run)],
         cwd=ROOT,
         env={**os.environ, **{ENVIRONMENT + name: value for name, value in connection.items()}},
         capture_output=True,
@@ -52,7 +52,7 @@ def not_shown(kafka: Kafka, book: Path, run: list[str]) -> set[str]:
     broken = [finding for finding in report if finding["verdict"] == "broken"]
     assert not broken, f"{broken}\n{completed.stderr[-3000:]}"
     assert completed.returncode == 0
-    return {finding["rule"] for finding in report if finding["verdict"] != "kept"}
+    return {finding["requirement"] for finding in report if finding["verdict"] != "kept"}
 
 
 @pytest.fixture
@@ -62,7 +62,7 @@ def book(tmp_path: Path) -> Path:
 
 
 def test_the_paper_executor_honors_the_contract(kafka: Kafka, book: Path) -> None:
-    assert not_shown(kafka, book, [*QUORUM, "worker", "executor"]) == set()
+    assert not_shown(kafka, book, [*QUORUM, "ops", "worker", "executor"]) == set()
     answers = [decode(message.value() or b"") for message in read_back(kafka, "paper-fills", partition_of("kit"), 0)]
     parts = Counter(reply.order for reply in answers if isinstance(reply, OrderFilled))
     assert max(parts.values()) > 1, "the play shows partial fills"
@@ -143,7 +143,7 @@ example.Executor("kit").run()
     finally:
         running[-1].kill()
         running[-1].communicate()
-    broken = {finding.rule: finding.breaches for finding in found if finding.breaches}
+    broken = {finding.requirement: finding.breaches for finding in found if finding.breaches}
     assert "restart" in broken
     assert broken["restart"][0].text == "was forgotten during the restart: it is still accepted"
 
@@ -168,13 +168,16 @@ example.Executor("kit").run()
     refused = next(reply for reply in replies if reply.refused)
     assert refused.refused.startswith("OrderFilled.price")
     assert {sent.scenario for sent in played.sent} == {"market"}
-    assert {finding.rule for finding in judge(played, replies) if finding.verdict == "broken"} == {"readable"}
+    assert {finding.requirement for finding in judge(played, replies) if finding.verdict == "broken"} == {"readable"}
 
 
 def test_a_silent_executor_ends_the_conformance_run_early(kafka: Kafka, book: Path) -> None:
     played, replies = play(kafka, load_book(book), Settings(price=Decimal(100), start_s=0.5))
     assert len(played.sent) == 1
-    assert {finding.rule for finding in judge(played, replies) if finding.verdict == "broken"} == {"answer", "trade"}
+    assert {finding.requirement for finding in judge(played, replies) if finding.verdict == "broken"} == {
+        "answer",
+        "trade",
+    }
 
 
 def test_refuses_to_run_on_used_or_live_topics(kafka: Kafka, book: Path) -> None:

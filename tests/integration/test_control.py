@@ -101,7 +101,7 @@ def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: py
         opened = patiently("control", "trade", "btc", BTC, "long", "--stop", "90", "--max-quantity", "0.1")
         assert "risk approved an order to buy 0.1 to open" in opened.out
         request = opened.out.split()[-1].removesuffix(")")
-        assert [patiently("control", "withdraw", "btc", request).code for _ in range(2)] == [0, 2]
+        assert [patiently("control", "decline", "btc", request).code for _ in range(2)] == [0, 2]
 
 
 def hold(kafka: Kafka, seq: int, quantity: str) -> None:
@@ -179,10 +179,10 @@ def test_rejects_a_command_for_an_unknown_book(kafka: Kafka) -> None:
     assert (ended.code, ended.out) == (2, "")
     assert ended.err.startswith(f"quorum: KillSwitchPulled for {nobody} was refused: ")
     assert f"there is no book {nobody}" in ended.err
-    letters = quorum("letters", "list")
+    letters = quorum("ops", "letters")
     assert f"there is no book {nobody}" in letters.out
     position = letters.out.split()[2]
-    shown = quorum("letters", "show", position)
+    shown = quorum("ops", "letters", position)
     assert shown.code == 0
     assert '"type":"KillSwitchPulled"' in shown.out
 
@@ -190,18 +190,18 @@ def test_rejects_a_command_for_an_unknown_book(kafka: Kafka) -> None:
 def test_pending_trades_are_listed_and_answered_by_id_prefix(kafka: Kafka) -> None:
     for name, expires_in_s in (("aa1", 600.0), ("bb2", 600.0), ("cc3", -1.0)):
         ask(kafka, name, expires_in_s)
-    listed = quorum("control", "confirm", "btc")
+    listed = quorum("control", "pending", "btc")
     assert (listed.code, listed.err) == (0, "")
-    assert [line.split()[0] for line in listed.out.splitlines()] == ["aa1", "bb2"]
+    assert [line.split()[1] for line in listed.out.splitlines()] == ["aa1", "bb2"]
     with sequencing(kafka), deciding(kafka):
-        confirmed = patiently("control", "confirm", "btc", "aa")
+        confirmed = patiently("control", "approve", "btc", "aa")
         assert "bb2 is not open" in patiently("control", "decline", "btc", "bb2", "--reason", "too large").err
     assert confirmed.code == 2
     assert "confirmation aa1 has no effect" in confirmed.err, "this desk has not asked for it"
     [declined] = entries(kafka, TradeDeclined)
     assert (declined.confirmation, declined.reason) == ("bb2", "too large")
-    assert len(quorum("control", "confirm", "btc").out.splitlines()) == 2, "a refused answer hides no trade"
-    assert quorum("control", "confirm", "eth").out == "no trade of eth is waiting for approval\n"
+    assert len(quorum("control", "pending", "btc").out.splitlines()) == 2, "a refused answer hides no trade"
+    assert quorum("control", "pending", "eth").code == 2
 
 
 def flag(kafka: Kafka, text: str, expires_in_s: float) -> None:
@@ -221,32 +221,32 @@ def flag(kafka: Kafka, text: str, expires_in_s: float) -> None:
 def test_flagged_texts_are_listed_and_reviewed_by_id_prefix(kafka: Kafka) -> None:
     for name, expires_in_s in (("tweet-1", 600.0), ("tweet-22", 600.0), ("news-3", -1.0)):
         flag(kafka, name, expires_in_s)
-    listed = quorum("review", "list", "btc")
+    listed = quorum("control", "pending", "btc")
     assert (listed.code, listed.err) == (0, "")
-    assert [line.split()[0] for line in listed.out.splitlines()] == ["tweet-1", "tweet-22"]
-    assert "2 waiting texts of btc begin with 'tweet'" in quorum("review", "accept", "btc", "tweet").err
+    assert [line.split()[1] for line in listed.out.splitlines()] == ["tweet-1", "tweet-22"]
+    assert "2 IDs of btc begin with 'tweet'" in quorum("control", "approve", "btc", "tweet").err
     with sequencing(kafka), deciding(kafka):
         # This desk has not flagged them.
-        assert "does not wait" in patiently("review", "accept", "btc", "tweet-1", "--operator", "ann").err
-        assert "does not wait" in patiently("review", "reject", "btc", "tweet-2", "--reason", "a hoax").err
+        assert "does not wait" in patiently("control", "approve", "btc", "tweet-1", "--operator", "ann").err
+        assert "does not wait" in patiently("control", "decline", "btc", "tweet-2", "--reason", "a hoax").err
     [accepted], [rejected] = entries(kafka, TextAccepted), entries(kafka, TextRejected)
     assert (accepted.operator, accepted.text) == ("ann", "tweet-1")
     assert (rejected.text, rejected.reason) == ("tweet-22", "a hoax")
-    assert quorum("review", "list", "btc").out == "no text of btc is waiting for review\n"
-    assert "no waiting text of btc begins with 'news-3'" in quorum("review", "accept", "btc", "news-3").err
+    assert "tweet" not in quorum("control", "pending", "btc").out
+    assert "has the ID 'news-3'" in quorum("control", "approve", "btc", "news-3").err
 
 
 @pytest.mark.parametrize("name", ["cc3", "aa1"])
 def test_rejects_confirming_an_expired_or_unknown_trade(kafka: Kafka, name: str) -> None:
     ask(kafka, "cc3", -1.0)
-    ended = quorum("control", "confirm", "btc", name)
+    ended = quorum("control", "approve", "btc", name)
     assert (ended.code, ended.out) == (2, "")
-    assert "no open confirmation of btc begins with" in ended.err
+    assert f"has the ID {name!r}" in ended.err
 
 
 def test_reports_that_there_are_no_dead_letters(kafka: Kafka) -> None:
-    assert quorum("letters", "list").out == "no dead letters\n"
-    assert "no dead letter at news/0/1" in quorum("letters", "show", "news/0/1").err
+    assert quorum("ops", "letters").out == "no dead letters\n"
+    assert "no dead letter at news/0/1" in quorum("ops", "letters", "news/0/1").err
 
 
 def test_limits_change_with_who_and_why_and_why_not_reads_the_live_book(kafka: Kafka) -> None:

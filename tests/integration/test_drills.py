@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.drills.incidents import DRILLS
+from quorum.cli.ops.drills.incidents import DRILLS
 from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.settings import Kafka
 from tests.cli.drills import REMEDIES
@@ -24,7 +24,7 @@ from tests.integration.session import ROOT, settings_of
 from tests.patience import PATIENCE_S, is_reached
 
 CHOSEN = os.environ.get("QUORUM_DRILLS", "stopped-book")
-AT_ONCE = "from quorum.cli.drills import running; running.SETTLE_S = 0; from quorum.cli.main import run; run()"
+AT_ONCE = "from quorum.cli.ops.drills import running; running.SETTLE_S = 0; from quorum.cli.main import run; run()"
 REAL_KEY = "QUORUM_VENUE_BINANCE_KEY"
 
 
@@ -48,7 +48,7 @@ class Operator:
         answers = []
 
         def is_over() -> bool:
-            answers.append(self.run("quorum drill done"))
+            answers.append(self.run("quorum ops drill done"))
             return "Not over yet" not in answers[-1].stdout and answers[-1].returncode != 2
 
         assert is_reached(is_over), (answers[-1], self.run("tail -n 8 logs/*").stdout)
@@ -60,7 +60,7 @@ class Operator:
 def on_call(name: str, broker: Kafka, folder: Path) -> Iterator[Operator]:
     environment = os.environ | settings_of(broker) | {REAL_KEY: "real", "PYTHONPATH": str(ROOT)}
     with (folder / "output").open("wb") as output:
-        command = [sys.executable, "-c", AT_ONCE, "drill", name]
+        command = [sys.executable, "-c", AT_ONCE, "ops", "drill", name]
         with subprocess.Popen(command, env=environment, stdout=output, stderr=output) as drill:
             try:
                 operator = Operator(drill, folder / "output", environment)
@@ -75,7 +75,7 @@ def on_call(name: str, broker: Kafka, folder: Path) -> Iterator[Operator]:
 @pytest.mark.parametrize("name", DRILLS if CHOSEN == "all" else CHOSEN.split(","))
 def test_a_drill_is_passed_only_by_following_its_page(name: str, broker: Kafka, tmp_path: Path) -> None:
     with on_call(name, broker, tmp_path) as operator:
-        idle = operator.run(f'test -z "${REAL_KEY}"; quorum drill done')
+        idle = operator.run(f'test -z "${REAL_KEY}"; quorum ops drill done')
         assert (idle.returncode, "Not over yet" in idle.stdout) == (1, True), idle
         remedy = operator.run(REMEDIES[name])
         assert remedy.returncode == 0, remedy

@@ -106,7 +106,7 @@ def test_worker_feed_publishes_until_terminated_and_logs_no_key(
             path.write_text(json.dumps({"feeds": {"binance": {"kind": "exchange"} | fields}}), encoding="utf-8")
             settings_of_kafka = {"BOOTSTRAP": kafka.bootstrap, "NAMESPACE": kafka.namespace}
             environment = os.environ | {ENVIRONMENT + name: value for name, value in settings_of_kafka.items()}
-            command = (sys.executable, "-m", "quorum.cli", "worker", "feed", "binance", "--feeds", str(path))
+            command = (sys.executable, "-m", "quorum.cli", "ops", "worker", "feed", "binance", "--feeds", str(path))
             process = await asyncio.create_subprocess_exec(
                 *command, cwd=ROOT, env=environment, stderr=asyncio.subprocess.PIPE
             )

@@ -25,14 +25,14 @@ def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka,
     session = Session(kafka, tmp_path)
     session.books = [tmp_path / "alpha.yaml"]
     try:
-        workers = {role: session.start("worker", role) for role in ("sequencer", "desk", "executor")}
+        workers = {role: session.start("ops", "worker", role) for role in ("sequencer", "desk", "executor")}
         session.wait_for_clocks(book)
         session.kill(workers["desk"])
         events = sample_events(book, 5_000)
         session.send_events(events, pause_s=0.01, limit=300)
         session.wait_for("the journal goes on", session.journaled(book))
         time.sleep(1)  # from now on, all orders for these events are overdue
-        session.start("worker", "desk")
+        session.start("ops", "worker", "desk")
         session.wait_for("its orders are answered", lambda: bool(read(kafka, PAPER_FILLS, partition)))
         while not any(isinstance(answer, OrderFilled) for answer in read(kafka, PAPER_FILLS, partition)):
             assert session.send_events(events, pause_s=0.01, limit=50), "the sample ended before an order was filled"

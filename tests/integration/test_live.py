@@ -32,7 +32,7 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
     session = Session(kafka, tmp_path)
     session.books = [tmp_path / "alpha.yaml"]
     try:
-        workers = {role: session.start("worker", role, "--worker", role) for role in ROLES}
+        workers = {role: session.start("ops", "worker", role, "--worker", role) for role in ROLES}
         events = list(sample_events(book, 900))
         session.wait_for_clocks(book)
         for n, lo in enumerate(range(0, len(events), 180)):
@@ -45,7 +45,7 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
                 session.send_events([command(BookResumed, "alpha")])
             role = rng.choice(ROLES)
             session.kill(workers[role])
-            workers[role] = session.start("worker", role, "--worker", role)
+            workers[role] = session.start("ops", "worker", role, "--worker", role)
         session.wait_for("a voter has answered", lambda: bool(published(kafka, "verdicts")))
         session.wait_until_settled(book)
         done = export(kafka, book.name, tmp_path / "run")

@@ -55,16 +55,16 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     with closing(Session(kafka, tmp_path, prelude)) as session:
         session.books = [path]
         for role in ("sequencer", "executor"):
-            session.start("worker", role, "--worker", role)
+            session.start("ops", "worker", role, "--worker", role)
         for groups in (BEFORE, AFTER):
-            desk = session.start("worker", "desk", "--worker", "desk")
+            desk = session.start("ops", "worker", "desk", "--worker", "desk")
             session.wait_for_clocks(book)
             for prices in groups:
                 session.send_events(bar(next(minutes), float(x), x + 1.0, x - 1.0, volume=1e6) for x in prices)
                 session.wait_until_settled(book)
             if groups is BEFORE:
                 session.kill(desk)
-        assert quorum("export", "btc", "--out", run).code == 0
+        assert quorum("books", "export", "btc", "--out", run).code == 0
     audit = quorum("audit", run)
     assert audit.code == 0, audit
 

@@ -1,4 +1,4 @@
-"""`quorum nightly` and `quorum lessons` against a real broker and `quorum live`."""
+"""`quorum control learn` and the answers to its lessons, against a real broker and `quorum live`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def experienced() -> type[Trades]:
 
 
 def statuses() -> list[str]:
-    return [each["status"] for each in json.loads(quorum("lessons", "show", "btc", "--json").out)["lessons"]]
+    return [each["status"] for each in json.loads(quorum("control", "pending", "btc", "--json").out)["lessons"]]
 
 
 def test_a_live_book_proposes_a_lesson_and_obeys_its_operator(
@@ -53,11 +53,11 @@ def test_a_live_book_proposes_a_lesson_and_obeys_its_operator(
         session.books = [path]
         session.start("live")
         session.wait_for_clocks(load_book(path))
-        review = patiently("nightly", "btc")
+        review = patiently("control", "learn", "btc")
         assert "hours=08-12: waiting" in review.out, review
         lesson = review.out.split()[-1]
-        approval = patiently("lessons", "approve", "btc", lesson)
+        approval = patiently("control", "approve", "btc", lesson)
         assert (approval.code, statuses()) == (0, ["in force"]), approval
-        assert "in force already" in patiently("lessons", "approve", "btc", lesson).err
-        assert (patiently("lessons", "dismiss", "btc", lesson).code, statuses()) == (0, [])
-        assert "needs 9 more" in patiently("nightly", "btc").out
+        assert "in force already" in patiently("control", "approve", "btc", lesson).err
+        assert (patiently("control", "decline", "btc", lesson).code, statuses()) == (0, [])
+        assert "needs 9 more" in patiently("control", "learn", "btc").out

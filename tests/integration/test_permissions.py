@@ -104,7 +104,7 @@ class GuardedSession(Session):
         self._sources: dict[Role, Producer] = {}
 
     def kafka_of(self, *arguments: str) -> Kafka:
-        return login(self._broker, "texts" if "feed" in arguments else arguments[1])
+        return login(self._broker, "texts" if "feed" in arguments else arguments[2])
 
     def send(self, topic: str, value: bytes | None, key: bytes = b"") -> None:
         role = next(role for role in SOURCES if topic in written_by(role))
@@ -176,13 +176,13 @@ def test_workers_wait_for_their_permissions_and_then_trade(
     ports = {role: free_port() for role in WORKERS}
     try:
         workers = [
-            session.start("worker", role, *options.get(role, ()), "--port", str(ports[role])) for role in WORKERS
+            session.start("ops", "worker", role, *options.get(role, ()), "--port", str(ports[role])) for role in WORKERS
         ]
         for role, port in ports.items():
             names_it = partial(names_missing_permission, port, "texts" if role == "feed" else role)
             session.wait_for(f"{role} says what it lacks", names_it)
-        assert quorum("acl", "apply", "--yes").code == 0
-        assert quorum("acl", "verify") == CommandResult(0, "each role has exactly the ACLs it needs\n", "")
+        assert quorum("ops", "acl", "--apply", "--yes").code == 0
+        assert quorum("ops", "acl") == CommandResult(0, "each role has exactly the ACLs it needs\n", "")
 
         enter(session.kafka, monkeypatch)
         assert quorum("books", "apply", str(tmp_path / "alpha.yaml"), "--yes", "--wait", str(PATIENCE_S)).code == 0
@@ -208,7 +208,7 @@ def test_workers_wait_for_their_permissions_and_then_trade(
         enter(login(guarded, "viewer"), monkeypatch)
         (shown,) = json.loads(quorum("status", "--json").out)["books"]
         assert (shown["book"], shown["command"]) == ("alpha", "paused")
-        assert quorum("export", "alpha", "--out", tmp_path / "run").code == 0
+        assert quorum("books", "export", "alpha", "--out", tmp_path / "run").code == 0
         session.stop(*workers)
     finally:
         session.close()
@@ -252,7 +252,7 @@ class RealSession(VenueSession):
         self._broker = broker
 
     def environment(self, *arguments: str) -> dict[str, str]:
-        role = "venue" if "--venue" in arguments else arguments[1] if arguments else "admin"
+        role = "venue" if "--venue" in arguments else arguments[2] if arguments else "admin"
         return super().environment() | settings_of(replace(login(self._broker, role), namespace=self.kafka.namespace))
 
     def shown(self) -> BookView:
@@ -288,7 +288,7 @@ def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp
     session = RealSession(guarded, kafka, tmp_path)
     with serve(session.answer) as session.url, closing(session):
         for role in ("sequencer", "desk"):
-            session.start("worker", role)
+            session.start("ops", "worker", role)
         session.wait_for_clocks(session.book)
         first = session.executor()
         session.quote()
@@ -337,15 +337,15 @@ def test_acl_verify_names_missing_and_excess_permissions(administrator: Kafka, g
 
     for role, right in revoked.items():
         assert missing_rights(login(guarded, role), [role]) == [right]
-    checked = quorum("acl", "verify")
+    checked = quorum("ops", "acl")
     assert checked.code == 1
     wide = "surplus, but also covers other resources; delete it yourself: User:mallory: Write on topic *"
-    missing = [f"missing: User:{role}: {right}" for role, right in revoked.items()]
-    found = [*missing, "surplus: User:mallory: Write on topic orders", wide]
+    missing = [f"+ User:{role}: {right}" for role, right in revoked.items()]
+    found = [*missing, "- User:mallory: Write on topic orders", wide]
     assert sorted(checked.out.splitlines()) == sorted(found)
 
-    assert quorum("acl", "apply", "--yes").code == 0
-    assert quorum("acl", "verify") == CommandResult(1, f"{wide}\n", "")
+    assert quorum("ops", "acl", "--apply", "--yes").code == 0
+    assert quorum("ops", "acl") == CommandResult(1, f"{wide}\n", "")
     change(administrator, Differences([], granted, []))
 
 
@@ -354,20 +354,22 @@ def test_names_the_permission_missing_to_join_a_group(guarded: Broker, applied: 
     with pytest.raises(KafkaException) as refused:
         Membership(kafka, "executor", "orders", Mock(), health=Health("test")).run(threading.Event())
     message = explain_failure(kafka, "executor", refused.value)
-    assert message.startswith("user 'viewer' lacks Read on groups executor, executor-inputs; run `quorum acl apply`")
+    assert message.startswith(
+        "user 'viewer' lacks Read on groups executor, executor-inputs; run `quorum ops acl --apply`"
+    )
 
 
 def test_acl_commands_require_an_administrator(guarded: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     enter(login(guarded, "viewer"), monkeypatch)
-    for command in ("plan", "apply", "verify"):
-        ended = quorum("acl", command)
+    for options in ((), ("--apply",)):
+        ended = quorum("ops", "acl", *options)
         assert (ended.code, ended.out) == (3, "")
         assert ended.err.startswith("quorum: user 'viewer' is not an administrator of Kafka at ")
 
 
 def test_acl_verify_fails_without_an_authorizer(broker: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     enter(broker, monkeypatch)
-    ended = quorum("acl", "verify")
+    ended = quorum("ops", "acl")
     assert (ended.code, ended.out) == (3, "")
     assert ended.err.endswith(" has no authorizer; set authorizer.class.name on its brokers\n")
 

@@ -20,7 +20,7 @@ from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.processing.comprehend import KafkaLedger, comprehend_windows
+from quorum.streams.processing.comprehend import KafkaSpending, comprehend_windows
 from quorum.streams.processing.windows import Windows
 from quorum.streams.processing.workers import ProcessedRole, ProcessingPart
 from tests.connectors.processed.trades import AT, Trade, table, trade
@@ -120,13 +120,13 @@ def test_killed_workers_neither_lose_nor_change_bars(kafka: Kafka, tmp_path: Pat
         return len(by_id(published(kafka, "bars"))) > before
 
     try:
-        workers = {name: session.start("worker", "bars", "--worker", name) for name in ("a", "b")}
+        workers = {name: session.start("ops", "worker", "bars", "--worker", name) for name in ("a", "b")}
         for share, name in enumerate("abab"):
             before = len(by_id(published(kafka, "bars")))
             send(kafka, [tick(each) for each in trades[share * 5_000 : (share + 1) * 5_000]])
             wait_for(has_more)
             session.kill(workers[name])
-            workers[name] = session.start("worker", "bars", "--worker", name)
+            workers[name] = session.start("ops", "worker", "bars", "--worker", name)
         send(kafka, end)
         wait_for(lambda: by_id(published(kafka, "bars")).keys() >= expected.keys())
         session.stop(*workers.values())
@@ -190,7 +190,7 @@ def test_comprehend_is_paid_once_if_a_worker_dies_after_publishing(kafka: Kafka,
         with working(kafka, "sentiment", windows):
             wait_for(lambda: len(measured()) == 4)
     assert service.read == 30
-    assert KafkaLedger(kafka).read().usd == Decimal("0.0090")
+    assert KafkaSpending(kafka).read().usd == Decimal("0.0090")
     with working(kafka, "sentiment", windows):
         wait_for(lambda: len(measured()) == 8)
     assert service.read == 30, "published events are repeated without another payment"

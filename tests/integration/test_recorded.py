@@ -217,7 +217,7 @@ class Supervisor:
         self.restarts = 0
 
     def _start(self, role: str) -> None:
-        self._workers[role] = self._session.start("worker", role, "--worker", role)
+        self._workers[role] = self._session.start("ops", "worker", role, "--worker", role)
         self._since[role] = time.time()
 
     def kill(self, role: str) -> None:

@@ -63,7 +63,7 @@ def test_an_archived_session_replays_with_identical_decisions(
             session.wait_for("all is archived", lambda: not behind(kafka, str(lake)))
     finally:
         session.close()
-    assert quorum("export", "btc", "--out", tmp_path / "live").code == 0
+    assert quorum("books", "export", "btc", "--out", tmp_path / "live").code == 0
 
     again = quorum("replay", path, "--archive", lake, "--engine", "journal", "--out", tmp_path / "again", "--no-report")
     assert again.code == 0, again

@@ -85,7 +85,7 @@ def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_p
         assert session.command("control", "kill", "real", "--yes", *WAIT).returncode == 0
         assert [(fill.side, fill.quantity) for fill in engine.fills[3:]] == [("sell", Decimal("0.009"))]
         session.wait_until_processed(session.book)
-        assert session.command("export", "real", "--out", str(tmp_path / "run")).returncode == 0
+        assert session.command("books", "export", "real", "--out", str(tmp_path / "run")).returncode == 0
         audit = session.command("audit", str(tmp_path / "run"))
         assert audit.returncode == 0, audit.stdout + audit.stderr
     assert '"rule":"invariant"' not in (tmp_path / "run/log/risk-decisions.jsonl").read_text()

@@ -92,7 +92,7 @@ def test_a_restart_with_a_changed_file_waits_for_trust_and_loses_nothing(
         session.start("live", "--worker", "a")
         session.wait_for("the desk asks for trust", lambda: f"{old.code[0]} is not trusted" in stopped(kafka))
         assert "is not trusted" in quorum("books", "rename", "alpha", "beta").err, "its cash is unknown"
-        fetched = Path(quorum("books", "code", "alpha", "--out", tmp_path).out.strip())
+        fetched = Path(quorum("books", "show", "alpha", "--code", tmp_path).out.strip())
         assert quorum("strategy", "trust", fetched).code == 0
         session.wait_for("the new rule sells", lambda: not holds_after_a_bar())
         session.wait_for("the book runs again", lambda: not stopped(kafka))
@@ -109,6 +109,6 @@ def test_a_restart_with_a_changed_file_waits_for_trust_and_loses_nothing(
     with pytest.raises(BookError, match="--code"):
         audit(tmp_path / "run", code=[tmp_path / "mine.py"])
     assert audit(tmp_path / "run", code=[fetched, tmp_path / "mine.py"]).derived_events
-    quorum("books", "code", "alpha", "--out", tmp_path)
+    quorum("books", "show", "alpha", "--code", tmp_path)
     (tmp_path / "moved.yaml").write_text(quorum("books", "show", "alpha").out, encoding="utf-8")
     assert load_book(tmp_path / "moved.yaml") == new

@@ -36,7 +36,7 @@ def test_a_release_that_decides_differently_does_not_trade_a_restored_past_again
     with upgrade(kafka, tmp_path, recording.outside.now) as session:
         session.root = other_release(tmp_path / "release")
         recorded = session.events(SoftwareChanged, "managed")
-        session.start("worker", "desk")
+        session.start("ops", "worker", "desk")
         session.wait_for(
             "the desk has caught up",
             lambda: bool(session.events(ProcessingFailed, "managed") or session.events(OrderRequested, "managed")),

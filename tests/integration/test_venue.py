@@ -85,22 +85,22 @@ def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kaf
         assert session.order_requests == sent
         assert [fill.side for fill in engine.fills] == _fills(kafka) == ["buy", "sell", "buy"]
 
-        reconcile = partial(session.command, "reconcile", "real", "--url", session.url)
+        reconcile = partial(session.command, "venue", "reconcile", "real", "--url", session.url)
         session.wait_for("book and venue agree", lambda: "real and test agree" in reconcile().stdout)
         session.stop(successor)
         engine.cancel(*engine.open_orders())
         engine.account.balances["BTC"] = Decimal(0)
-        differing = session.command("reconcile", str(session.path), "--url", session.url)
+        differing = session.command("venue", "reconcile", str(session.path), "--url", session.url)
         assert (differing.returncode, "what to do" in differing.stdout) == (1, True)
         assert "no stop rests at the venue for" in differing.stdout
         settings = yaml.safe_load(session.path.read_text())
         settings["accounts"]["test"]["other_holdings"] = {SPOT.instrument: 1}
         (tmp_path / "corrected.yaml").write_text(yaml.safe_dump(settings))
-        corrected = session.command("reconcile", str(tmp_path / "corrected.yaml"), "--url", session.url)
+        corrected = session.command("venue", "reconcile", str(tmp_path / "corrected.yaml"), "--url", session.url)
         assert (corrected.returncode, "not applied" in corrected.stdout) == (1, True)
         assert "not applied" not in differing.stdout
         session.wait_until_processed(BOOK)
-        assert session.command("export", "real", "--out", str(tmp_path / "run")).returncode == 0
+        assert session.command("books", "export", "real", "--out", str(tmp_path / "run")).returncode == 0
         audit = session.command("audit", str(tmp_path / "run"))
         assert audit.returncode == 0, audit.stdout + audit.stderr
     written = "".join(path.read_text() for path in [*tmp_path.glob("*.log"), *tmp_path.glob("run/log/*.jsonl")])

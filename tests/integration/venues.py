@@ -70,7 +70,7 @@ class VenueSession(Session):
     def executor(self, prelude: str = "") -> subprocess.Popen[bytes]:
         self._prelude = prelude
         options = "--venue", "test", "--url", self.url, "--confirm", self.book.name
-        return self.start("worker", "executor", str(self.path), *options)
+        return self.start("ops", "worker", "executor", str(self.path), *options)
 
     def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, "-m", "quorum.cli", *arguments]

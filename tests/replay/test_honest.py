@@ -196,7 +196,7 @@ def test_audit_rejects_a_consistent_run_with_invented_answers(
 
 
 def live_run(root: Path) -> Path:
-    """Write the golden session like a live one from `quorum export`, with market data in its journal."""
+    """Write the golden session like a live one from `quorum books export`, with market data in its journal."""
     run = Path(shutil.copytree(SESSION, root / "live", ignore=shutil.ignore_patterns("archive")))
     entries = {entry.seq: entry for entry in map(decode, (run / "log" / f"{JOURNAL}.jsonl").read_bytes().splitlines())}
     seqs = (seq for seq in range(1, 10**6) if seq not in entries)

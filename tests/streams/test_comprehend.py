@@ -44,7 +44,7 @@ class Scores:
 
 
 class Memory:
-    """In-memory ledger that counts its writes."""
+    """In-memory store of spending that counts its writes."""
 
     def __init__(self, spent: Spent = Spent()) -> None:  # noqa: B008 - it is frozen
         self.spent, self.written = spent, 0
@@ -64,13 +64,13 @@ class Worker:
         self,
         service: Scores,
         cap: str = "1",
-        ledger: Memory | None = None,
+        spending: Memory | None = None,
         published: Sequence[Event] = (),
     ) -> None:
-        self.service, self.ledger, self.now = service, ledger or Memory(), AT
+        self.service, self.spending, self.now = service, spending or Memory(), AT
         self.asked: list[int] = []
         self.recorded = {event.id: event for event in published if isinstance(event, SentimentMeasured)}
-        self.reader = Reader(service, Decimal(cap), self.ledger, self.recall, clock=lambda: self.now)
+        self.reader = Reader(service, Decimal(cap), self.spending, self.recall, clock=lambda: self.now)
 
     def recall(self, occurred_at: int) -> dict[str, SentimentMeasured]:
         self.asked.append(occurred_at)
@@ -122,7 +122,7 @@ def test_measures_an_hour_alongside_the_lexicons() -> None:
     assert "Up. Far up." in worker.service.calls[0]
     assert measured.mean_score == pytest.approx((25 * 0.5 - 5 * 0.7) / 30, abs=1e-4)
     assert (measured.positive_share, measured.negative_share) == (0.8333, 0.1667)
-    assert worker.ledger.spent == Spent(AT // NS_PER_DAY, 30 * TEXT_USD)
+    assert worker.spending.spent == Spent(AT // NS_PER_DAY, 30 * TEXT_USD)
     assert events[0].occurred_at == measured.occurred_at
     assert events[0].observed_at == measured.observed_at
 
@@ -155,23 +155,23 @@ def test_skips_an_hour_that_would_exceed_the_cap() -> None:
 
 
 def test_spending_before_a_restart_counts_toward_the_cap() -> None:
-    ledger = Memory()
-    assert len(Worker(Scores(), str(50 * TEXT_USD), ledger).measures(*(tweet(n) for n in range(40)))) == 1
-    again = Worker(Scores(), str(50 * TEXT_USD), ledger)
+    spending = Memory()
+    assert len(Worker(Scores(), str(50 * TEXT_USD), spending).measures(*(tweet(n) for n in range(40)))) == 1
+    again = Worker(Scores(), str(50 * TEXT_USD), spending)
     assert again.measures(*(tweet(n, hour=1) for n in range(11))) == []
     assert len(again.measures(*(tweet(n, hour=2) for n in range(10)))) == 1
-    assert Worker(Scores(), str(TEXT_USD), ledger).measures(tweet(1, hour=3)) == [], "under a lower cap too"
+    assert Worker(Scores(), str(TEXT_USD), spending).measures(tweet(1, hour=3)) == [], "under a lower cap too"
 
 
 def test_saves_the_cost_before_the_call() -> None:
     class Watching(Scores):
         def scores(self, texts: Sequence[str], within_s: float) -> list[float]:
-            seen.append(ledger.spent.usd)
+            seen.append(spending.spent.usd)
             return super().scores(texts, within_s)
 
     seen: list[Decimal] = []
-    ledger = Memory()
-    Worker(Watching(), ledger=ledger).measures(*(tweet(n) for n in range(30)), tweet(1, hour=1))
+    spending = Memory()
+    Worker(Watching(), spending=spending).measures(*(tweet(n) for n in range(30)), tweet(1, hour=1))
     assert seen == [30 * TEXT_USD, 30 * TEXT_USD, 31 * TEXT_USD]
 
 
@@ -199,6 +199,6 @@ def test_pauses_calls_after_repeated_failures() -> None:
     assert len(worker.measures(tweet(1, hour=20), tweet(1, hour=21))) == 2
 
 
-def test_the_ledger_round_trips_through_json() -> None:
+def test_spending_round_trips_through_json() -> None:
     spent = Spent(20_000, Decimal("0.0123"))
     assert msgspec.json.decode(msgspec.json.encode(spent), type=Spent) == spent

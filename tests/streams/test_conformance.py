@@ -1,4 +1,4 @@
-"""An honest executor passes every rule of the executor's contract, and each rule catches one that breaks it."""
+"""An honest executor meets every requirement of the contract, and each requirement catches one that breaks it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.events.execution import OrderRequested
 from quorum.streams.conformance.player import Settings
-from quorum.streams.conformance.rules import RULES, judge
+from quorum.streams.conformance.requirements import REQUIREMENTS, judge
 from quorum.streams.conformance.script import play_on
 from tests.streams.executors import (
     BOOK,
@@ -28,16 +28,16 @@ from tests.streams.executors import (
 
 
 def verdicts(executor: Honest) -> dict[str, str]:
-    return {finding.rule: finding.verdict for finding in judge(*played_to(executor))}
+    return {finding.requirement: finding.verdict for finding in judge(*played_to(executor))}
 
 
-def test_an_honest_executor_passes_every_rule() -> None:
-    assert verdicts(Honest()) == {rule.name: "kept" for rule in RULES}
+def test_an_honest_executor_passes_every_requirement() -> None:
+    assert verdicts(Honest()) == {requirement.name: "kept" for requirement in REQUIREMENTS}
 
 
 @pytest.mark.parametrize("kind", BROKEN, ids=lambda kind: kind.__name__)
-def test_a_broken_executor_is_caught_by_the_right_rule(kind: type[Honest]) -> None:
-    assert {rule for rule, verdict in verdicts(kind()).items() if verdict == "broken"} == BROKEN[kind]
+def test_a_broken_executor_is_caught_by_the_right_requirement(kind: type[Honest]) -> None:
+    assert {requirement for requirement, verdict in verdicts(kind()).items() if verdict == "broken"} == BROKEN[kind]
 
 
 class UnreadableFromTheStart(Honest):
@@ -57,8 +57,8 @@ def test_an_unreadable_record_ends_the_run_without_open_orders(kind: type[Honest
     assert judge(completed, replies)[0].breaches[0].text == refused.refused
 
 
-def test_every_rule_catches_a_broken_executor() -> None:
-    assert set().union(*BROKEN.values()) == {rule.name for rule in RULES}
+def test_every_requirement_catches_a_broken_executor() -> None:
+    assert set().union(*BROKEN.values()) == {requirement.name for requirement in REQUIREMENTS}
 
 
 def test_repeated_answers_with_new_timestamps_count_once() -> None:
@@ -84,22 +84,26 @@ def test_allows_a_fill_that_crosses_a_cancel() -> None:
     assert set(verdicts(Crossed()).values()) == {"kept"}
 
 
-def test_a_venue_with_its_own_prices_breaks_no_rule() -> None:
+def test_a_venue_with_its_own_prices_breaks_no_requirement() -> None:
     class Venue(Honest):
         def on_quote(self, price: Decimal, size: Decimal) -> None:
             super().on_quote(Decimal("100.7"), size)
 
     found = verdicts(Venue())
-    assert {rule for rule, verdict in found.items() if verdict != "kept"} == {"protection", "trigger", "rest"}
+    assert {requirement for requirement, verdict in found.items() if verdict != "kept"} == {
+        "protection",
+        "trigger",
+        "rest",
+    }
     assert "broken" not in found.values()
 
 
-def test_reports_rules_that_the_run_did_not_show() -> None:
+def test_reports_requirements_that_the_run_did_not_show() -> None:
     played, replies = played_to(Honest())
     findings = judge(msgspec.structs.replace(played, restarted=False), replies)
-    assert {finding.rule for finding in findings if finding.verdict == "not shown"} == {"restart"}
-    shown = {rule for rule, verdict in verdicts(Idle()).items() if verdict != "not shown"}
-    assert {rule.name for rule in RULES} - shown == set(
+    assert {finding.requirement for finding in findings if finding.verdict == "not shown"} == {"restart"}
+    shown = {requirement for requirement, verdict in verdicts(Idle()).items() if verdict != "not shown"}
+    assert {requirement.name for requirement in REQUIREMENTS} - shown == set(
         "unasked expiry reduce-only closing protection trigger rest max_notional".split()
     )
 
@@ -122,4 +126,4 @@ class KeepsTheOldTrigger(Honest):
 def test_a_book_with_exits_also_moves_a_stop(kind: type[Honest], broken: set[str]) -> None:
     executor, book = kind(), msgspec.structs.replace(BOOK, exits=ExitSettings(trail_atr=1.0))
     findings = judge(*play_on(MemoryStage(executor), book, Settings(price=Decimal(100)), executor.restart))
-    assert {finding.rule for finding in findings if finding.verdict != "kept"} == broken
+    assert {finding.requirement for finding in findings if finding.verdict != "kept"} == broken

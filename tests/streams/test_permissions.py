@@ -23,7 +23,7 @@ ALL = AclOperation.ALL
 
 
 def test_the_manual_contains_the_current_permission_table() -> None:
-    assert quorum("acl", "print", "--table").out in MANUAL
+    assert quorum("ops", "acl", "--print", "--table").out in MANUAL
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_readers_write_nothing_except_operator_commands() -> None:
 @pytest.mark.parametrize("kafka", [LIVE, REHEARSAL], ids=["live", "rehearsal"])
 def test_printed_commands_create_the_same_rules(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    printed = quorum("acl", "print", "--user", "executor=CN=svc exec").out.splitlines()
+    printed = quorum("ops", "acl", "--print", "--user", "executor=CN=svc exec").out.splitlines()
     found = {rule for line in printed if not line.startswith("#") for rule in rules_in(line)}
     assert found == set(rules(kafka, users_of(["executor=CN=svc exec"])))
 
@@ -127,7 +127,9 @@ def test_assigns_users_to_roles() -> None:
     users = users_of(["operator=ann", "operator=bob", "venue="])
     assert (users["operator"], users["venue"], users["desk"]) == (["ann", "bob"], [], ["desk"])
     assert {each.principal for each in rules(LIVE, users)} >= {"User:ann", "User:bob", "User:desk"}
-    assert "is not of the form ROLE=USER, as in executor=svc-exec" in refusal("acl", "print", "--user", "boss=ann")
+    assert "is not of the form ROLE=USER, as in executor=svc-exec" in refusal(
+        "ops", "acl", "--print", "--user", "boss=ann"
+    )
 
 
 def test_describes_a_rule_in_one_line() -> None:

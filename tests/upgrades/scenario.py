@@ -211,7 +211,9 @@ def open_positions(session: Upgrade) -> None:
     session.wait_for("the first vote ends", lambda: bool(session.events(VerdictGiven)) and not session.open_questions())
     session.stop(live)
 
-    without_gateway = [session.start("worker", role, "--worker", "a") for role in ("sequencer", "desk", "executor")]
+    without_gateway = [
+        session.start("ops", "worker", role, "--worker", "a") for role in ("sequencer", "desk", "executor")
+    ]
     session.wait_for_clocks(*session.running)
     session.send_events([news(1, "Solana gains as more developers join the network", key="SOL")])
     session.wait_for("a question is open", lambda: bool(session.open_questions()))
@@ -219,11 +221,11 @@ def open_positions(session: Upgrade) -> None:
     session.stop(*without_gateway, executor)
     session.send_events([bar(0, 51.0, key=SOL)])
 
-    archiver = session.start("worker", "archiver", "--lake", session.lake, "--every", "5")
+    archiver = session.start("ops", "worker", "archiver", "--lake", session.lake, "--every", "5")
     session.wait_for("all is archived", lambda: not behind(session.kafka, session.lake))
     session.stop(archiver)
     for name in BOOKS:
-        session.run_release("export", name, "--out", str(session.state / "runs" / name))
+        session.run_release("books", "export", name, "--out", str(session.state / "runs" / name))
 
 
 def take_over(session: Upgrade) -> list[str]:

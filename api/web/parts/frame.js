@@ -36,7 +36,7 @@ export function showLost(error) {
       h("b", error.status === 401 ? "You are logged out" : error.message, ". "),
       `This page has not been updated since ${format.time(answeredAt * 1e6)} UTC. `,
       server.live.length > 0 && "Live books may still be trading. ",
-      error.status === 401 ? ["Run ", h("code", `quorum token link --url ${location.origin}`)] : "Trying again…",
+      error.status === 401 ? ["Run ", h("code", `quorum ops token --link --url ${location.origin}`)] : "Trying again…",
     ),
   );
   showFrame();

@@ -45,7 +45,9 @@ def test_a_backfill_pages_resumes_and_counts_the_missing_rate(tmp_path: Path, mo
     monkeypatch.setattr(backfill, "connect", binance)
     for until in ("2024-01-03", "2024-02-10"):
         period = "--since", "2024-01-01", "--until", until
-        result = quorum("backfill", "funding", "--exchange", "binance", "--symbol", SYMBOL, *period, "--into", tmp_path)
+        result = quorum(
+            "data", "download", "funding", "--exchange", "binance", "--symbol", SYMBOL, *period, "--into", tmp_path
+        )
         assert result.code == 0, result
     assert " 1 funding periods of 8 h missing" in result.out + result.err
     rows = [row for file in sorted(tmp_path.rglob("*.parquet")) for row in pq.ParquetFile(file).read().to_pylist()]

@@ -50,7 +50,7 @@ def command(kind: type[E], at: int, **fields: Any) -> E:
 
 
 class Played:
-    """A session that is written to a folder as `quorum export` would write it."""
+    """A session that is written to a folder as `quorum books export` would write it."""
 
     def __init__(self, out: Path, book: Book, events: list[Event], planted: Planted) -> None:
         self._book, self._planted, self._log = book, planted, FileLog(out)

@@ -1,4 +1,4 @@
-"""`quorum drill`: incidents to practise the runbook on. `incidents.py` has one for each page."""
+"""`quorum ops drill`: incidents to practise the runbook on. `incidents.py` has one for each page."""
 
 import os
 

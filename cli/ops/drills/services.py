@@ -48,7 +48,7 @@ def isolate(folder: Path, variables: Mapping[str, str]) -> None:
 
 
 class Services:
-    """Starts and stops `quorum worker` processes by name. Unlike a real supervisor, it restarts none by itself."""
+    """Starts and stops `quorum ops worker` processes by name. Unlike a real supervisor, it restarts none by itself."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -65,7 +65,7 @@ class Services:
 
     def add(self, role: str, *arguments: str) -> None:
         """Define a service and start it."""
-        self._arguments[role] = ("worker", role, *arguments)
+        self._arguments[role] = ("ops", "worker", role, *arguments)
         self.start([role])
 
     def start(self, names: Iterable[str] = ()) -> None:

@@ -1,9 +1,10 @@
-"""`quorum alerts`: checks a routes file. Also runs the role for `quorum worker alerts` and `quorum live --alerts`."""
+"""`quorum ops alerts`: checks a routes file. Also runs the role that delivers alerts, for workers and `quorum live`."""
 
 from __future__ import annotations
 
 import os
 import sys
+import time
 from functools import cache
 from logging import getLogger
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, get_args
 
 import typer
 
+from quorum.cli.options import refuse_options
 from quorum.schemas.errors import KafkaError, QuorumError
 
 if TYPE_CHECKING:
@@ -21,25 +23,33 @@ if TYPE_CHECKING:
     from quorum.streams.monitoring.health import Health
     from quorum.streams.supervision import Part
 
-File = Annotated[Path, typer.Argument(metavar="ROUTES.yaml", help="Channels, routes and quiet hours.")]
-commands = typer.Typer(name="alerts", no_args_is_help=True, rich_markup_mode=None)
 
+def alerts(
+    ctx: typer.Context,
+    path: Annotated[Path, typer.Argument(metavar="ROUTES.yaml", help="Channels, routes and quiet hours.")],
+    book: Annotated[str, typer.Option(help="Show the routes of this book.")] = "",
+    test: Annotated[bool, typer.Option("--test", help="Send a test alert to each channel.")] = False,
+    channel: Annotated[str, typer.Option(help="With --test: only this channel.")] = "",
+) -> None:
+    """Show where each kind of alert would go now, or test the channels.
 
-def register(app: typer.Typer) -> None:
-    """Add the command group."""
-    app.add_typer(commands, help="Show where alerts go, and test their channels.")
+    Needs no Kafka, and secrets only for --test. A test ignores quiet hours, and exits with 1 if a channel fails. In
+    PagerDuty it opens an incident, which you must resolve. See docs/operations.md.
 
-
-@commands.command("routes")
-def show_routes(path: File, book: Annotated[str, typer.Option(help="Show the routes of this book.")] = "") -> None:
-    """Show which channels each kind of alert would reach now.
-
-    Sends nothing, and needs no secrets. See docs/operations.md.
-
-    Example: quorum alerts routes examples/alerts.yaml
+    \b
+    Examples:
+      quorum ops alerts examples/alerts.yaml
+      quorum ops alerts alerts.yaml --test --channel team
     """
-    import time
+    if test:
+        refuse_options(ctx, "--test", "book")
+        _send_test(path, channel)
+    else:
+        refuse_options(ctx, "showing routes without --test", "channel")
+        _show_routes(path, book)
 
+
+def _show_routes(path: Path, book: str) -> None:
     from rich.table import Table
 
     from quorum.cli.console import Console
@@ -58,16 +68,7 @@ def show_routes(path: File, book: Annotated[str, typer.Option(help="Show the rou
     Console().print(table)
 
 
-@commands.command("test")
-def send_test(path: File, channel: Annotated[str, typer.Option(help="Test only this channel.")] = "") -> None:
-    """Send a test alert to each channel, even during quiet hours.
-
-    PagerDuty opens an incident, which you must resolve. Needs no Kafka. Exits with 1 if a channel fails.
-
-    Example: quorum alerts test alerts.yaml --channel team
-    """
-    import time
-
+def _send_test(path: Path, channel: str) -> None:
     from quorum.connectors.alerts.channels import open_channel
     from quorum.connectors.alerts.message import message_of
     from quorum.connectors.alerts.routes import load_routes

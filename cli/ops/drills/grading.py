@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from quorum.cli.drills.stage import Stage
+from quorum.cli.ops.drills.stage import Stage
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.events.control import (
     BookChangeRequested,

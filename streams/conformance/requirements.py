@@ -1,7 +1,7 @@
-"""The executor's contract as rules: each is a pure function of the orders sent and the answers on `fills`.
+"""The executor's contract as requirements: each is a pure function of the orders sent and the answers on `fills`.
 
-docs/executing.md describes the contract in prose. No rule depends on a price, so they apply on paper and at any venue.
-Rules about positions are in `streams.conformance.protection`.
+docs/executing.md describes the contract in prose. No requirement depends on a price, so they apply on paper and at any
+venue. Requirements about positions are in `streams.conformance.protection`.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from quorum.streams.conformance import protection
 from quorum.streams.conformance.played import Breach, Case, Played, Reply
 
 RESTART = "restart"
-"""Name of the scenario that has its own rule."""
+"""Name of the scenario that has its own requirement."""
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """The result of one rule."""
+    """The result of one requirement."""
 
-    rule: str
+    requirement: str
     promise: str
     verdict: Literal["kept", "broken", "not shown"]
     breaches: list[Breach]
 
 
-# Rules
+# Requirements
 
 
 def _readable(case: Case) -> Iterator[Breach]:
@@ -213,7 +213,7 @@ def _traded(case: Case) -> Iterator[Breach]:
         yield Breach(
             "",
             "",
-            "no order was filled, so most rules were not tested; check that --price and --quantity suit the venue",
+            "no order was filled, so little was tested; check that --price and --quantity suit the venue",
         )
 
 
@@ -221,8 +221,8 @@ def _always(_: Case) -> bool:
     return True
 
 
-class Rule(msgspec.Struct, frozen=True):
-    """A rule's name, its promise, its check, and whether the script has tested it."""
+class Requirement(msgspec.Struct, frozen=True):
+    """A requirement's name, its promise, its check, and whether the script has tested it."""
 
     name: str
     promise: str
@@ -235,104 +235,104 @@ def _is_cut(case: Case, order: str) -> bool:
     return ZERO < case.filled(order) < case.requested(order).quantity
 
 
-RULES: tuple[Rule, ...] = (
-    Rule("readable", "the sequencer accepts every record: schema, times, topic", _readable),
-    Rule("place", "every record's key is the book, and all its answers are in one partition", _in_one_partition),
-    Rule("address", "book, order, instrument and side match a requested order", _matches_its_order),
-    Rule("ids", "an id is repeated only with the same content", _unique_ids),
-    Rule("answer", "every order is accepted, rejected or, if it came too late, expired", _answered),
-    Rule("acceptance", "an order is accepted before it is filled", _accepted_first),
-    Rule("life", "an order is accepted once and ends once, with no answers after that", _valid_transitions),
-    Rule("quantity", "fills sum to at most the quantity, and leaves_quantity is the rest", _quantities),
-    Rule("end", "an order that must not rest ends", _ended),
-    Rule("cancel", "a cancel ends an order, unless a fill does", _cancels, lambda case: any(_canceled(case))),
-    Rule(
+REQUIREMENTS: tuple[Requirement, ...] = (
+    Requirement("readable", "the sequencer accepts every record: schema, times, topic", _readable),
+    Requirement("place", "every record's key is the book, and all its answers are in one partition", _in_one_partition),
+    Requirement("address", "book, order, instrument and side match a requested order", _matches_its_order),
+    Requirement("ids", "an id is repeated only with the same content", _unique_ids),
+    Requirement("answer", "every order is accepted, rejected or, if it came too late, expired", _answered),
+    Requirement("acceptance", "an order is accepted before it is filled", _accepted_first),
+    Requirement("life", "an order is accepted once and ends once, with no answers after that", _valid_transitions),
+    Requirement("quantity", "fills sum to at most the quantity, and leaves_quantity is the rest", _quantities),
+    Requirement("end", "an order that must not rest ends", _ended),
+    Requirement("cancel", "a cancel ends an order, unless a fill does", _cancels, lambda case: any(_canceled(case))),
+    Requirement(
         "unasked",
         "a resting order is not canceled without a request",
         _canceled_unrequested,
         lambda case: any(case.requested(o).order_type == "limit" and case.is_accepted(o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "expiry",
         "an order expires at its time, and is reported as expired",
         _expiry,
         lambda case: any(case.requested(o).expires_at and case.is_accepted(o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "late",
         "an order that arrives after its place_by expires without being placed",
         _late,
         lambda case: any(map(case.answers, _sent_late(case))),
     ),
-    Rule(
+    Requirement(
         "post-only",
         "a post-only order that would trade on arrival is rejected",
         _post_only,
         lambda case: any(case.requested(o).post_only and case.has_ended(o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "reduce-only",
         "a reduce-only order neither opens nor reverses a position",
         protection.closes_at_most_the_position,
         lambda case: any(case.requested(o).reduce_only and _is_cut(case, o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "closing",
         "a reduce-only order stays until the position is closed, even if it arrives before the position",
         protection.stays_until_all_is_closed,
         lambda case: any(case.requested(o).reduce_only and case.filled(o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "protection",
         "a stop or target closes no more than its entry has filled",
         protection.closes_at_most_its_entry,
         lambda case: any(case.requested(o).protects and case.filled(o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "trigger",
         "a stop or target trades at its trigger: at its distance from the entry's first fill, or at its price",
         protection.trades_at_its_trigger,
         lambda case: any(case.requested(o).trigger_distance and case.filled(o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "rest",
         "once a stop or target trades, the rest of its entry is canceled",
         protection.cancels_the_rest_of_the_entry,
         protection.is_cut_short,
     ),
-    Rule(
+    Requirement(
         "max_notional",
         "a position is never worth more than max_notional of its entry",
         protection.keeps_to_max_notional,
         lambda case: any(case.requested(o).max_notional and _is_cut(case, o) for o in case.orders),
     ),
-    Rule(
+    Requirement(
         "passed",
         "an entry is not filled at a price where its own stop would close it at once",
         protection.opens_nothing_beyond_its_stop,
         protection.has_passed_a_stop,
     ),
-    Rule("restart", "no order is forgotten during a restart", _restart, lambda case: case.played.restarted),
-    Rule("trade", "at least one order was filled", _traded),
+    Requirement("restart", "no order is forgotten during a restart", _restart, lambda case: case.played.restarted),
+    Requirement("trade", "at least one order was filled", _traded),
 )
 
 
 def judge(played: Played, replies: Sequence[Reply]) -> list[Finding]:
-    """Check the answers against every rule. If the sequencer would refuse a record, check only that rule.
+    """Check the answers against every requirement. If the sequencer would refuse a record, check only that requirement.
 
     The script stops at such a record, so the other answers are incomplete.
     """
     case = Case(played, replies)
     if breaches := list(_readable(case)):
         return [
-            Finding(rule.name, rule.promise, "broken", breaches)
-            if rule.check is _readable
-            else Finding(rule.name, rule.promise, "not shown", [])
-            for rule in RULES
+            Finding(requirement.name, requirement.promise, "broken", breaches)
+            if requirement.check is _readable
+            else Finding(requirement.name, requirement.promise, "not shown", [])
+            for requirement in REQUIREMENTS
         ]
     findings = []
-    for rule in RULES:
-        breaches = list(rule.check(case))
-        verdict: Literal["kept", "broken", "not shown"] = "kept" if rule.shown(case) else "not shown"
-        findings.append(Finding(rule.name, rule.promise, "broken" if breaches else verdict, breaches))
+    for requirement in REQUIREMENTS:
+        breaches = list(requirement.check(case))
+        verdict: Literal["kept", "broken", "not shown"] = "kept" if requirement.shown(case) else "not shown"
+        findings.append(Finding(requirement.name, requirement.promise, "broken" if breaches else verdict, breaches))
     return findings

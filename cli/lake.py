@@ -1,16 +1,17 @@
-"""`quorum lake` and `quorum restore`: verify, inspect and compact a lake, and restore its topics to Kafka."""
+"""`quorum lake`: sets up, verifies and compacts a lake, and builds bars, topics and tables from the log."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.options import refuse_options
 from quorum.schemas.errors import StoreError
 
 if TYPE_CHECKING:
@@ -27,13 +28,7 @@ NOT_SHOWN = (
 )
 Lake = Annotated[str, typer.Argument(help="Folder or s3://bucket/prefix.", metavar="LAKE")]
 Topics = Annotated[list[str] | None, typer.Option("--topic", help="Only this topic; repeatable.")]
-commands = typer.Typer(name="lake", no_args_is_help=True, rich_markup_mode=None)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command group `lake` and the command `restore`."""
-    app.add_typer(commands, help="Verify, inspect and maintain a lake of archived topics.")
-    app.command()(restore)
+commands = typer.Typer(help="Maintain a lake, the permanent copy of all topics.", rich_markup_mode=None)
 
 
 @commands.command("verify")
@@ -72,7 +67,10 @@ def verify(
 
 @commands.command("status")
 def status(lake: Lake, topics: Topics = None) -> None:
-    """Show the size, offsets and time range of each topic."""
+    """Show the size, offsets and time range of each topic.
+
+    Example: quorum lake status s3://bucket/lake --topic journal
+    """
     from rich.table import Table
 
     from quorum.cli.console import Console
@@ -99,6 +97,8 @@ def compact(
     """Merge the small files of past hours.
 
     Leaves one file per hour, event type and partition.
+
+    Example: quorum lake compact s3://bucket/lake --before 2026-01-01
     """
     from time import time_ns
 
@@ -122,19 +122,33 @@ def compact(
 
 @commands.command("setup")
 def setup(
+    ctx: typer.Context,
     lake: Lake,
     kms_key: Annotated[str, typer.Option(help="ID or ARN of a KMS key. Default: S3-managed keys.")] = "",
     lock: Annotated[
         Literal["none", "governance", "compliance"],
         typer.Option(help="Object Lock mode; keeps decisions, orders, fills and the journal for seven years."),
     ] = "none",
+    athena: Annotated[
+        str | None, typer.Option(metavar="DATABASE", help="Only print the SQL that creates its tables in Athena.")
+    ] = None,
 ) -> None:
     """Set a lake's encryption, Object Lock and bucket lifecycle.
 
     Applies what the store supports, and says what it lacks. Fails if it lacks --lock or --kms-key.
 
     Example: quorum lake setup s3://bucket/lake --lock governance
+
+    With --athena, the lake is neither read nor changed. The tables find their partitions without a crawler.
+
+    Example: quorum lake setup s3://bucket/lake --athena quorum > tables.sql
     """
+    if athena is not None:
+        from quorum.connectors.query.ddl import ddl
+
+        refuse_options(ctx, "--athena", "kms_key", "lock")
+        sys.stdout.write(ddl(lake, athena))
+        return
     from quorum.connectors.store.opening import apply_policy
     from quorum.connectors.store.policy import NO_ENCRYPTION, Policy
 
@@ -145,6 +159,40 @@ def setup(
     sys.stdout.writelines(f"this store lacks {feature}\n" for feature in lacks)
 
 
+@commands.command("build")
+def build(
+    lake: Lake,
+    start: Annotated[str, typer.Option("--from", metavar="DAY", help="First day, UTC: 2024-01-31.")] = "",
+    end: Annotated[str, typer.Option("--to", metavar="DAY", help="End, UTC, exclusive.")] = "",
+) -> None:
+    """Build bars and indicators from ticks, and sentiment from texts.
+
+    Writes bars of 1m, 5m and 1h, their indicators, and hourly sentiment to the lake's processed/ folder. Repeat it as
+    the lake grows; the same records give the same bytes. To replay the bars, use --archive LAKE/processed.
+
+    Example: quorum lake build s3://bucket/lake --from 2024-01-01 --to 2024-02-01
+    """
+    from quorum.cli.console import Console
+    from quorum.connectors.processed.build import build as make
+    from quorum.connectors.processed.indicators import build_indicators
+    from quorum.connectors.store.opening import open_store
+    from quorum.strategies.columns import IndicatorColumns
+
+    first, last = (_day(text) if text else None for text in (start, end))
+    left = "finished days have their bars, but may lack indicators"
+    with _interruptible(left), Console(file=sys.stderr).status("building") as shown:
+        store = open_store(lake)
+        report = make(store, first, last, lambda day: shown.update(f"built {day}"))
+        shown.update("computing indicators")
+        files = report.files + build_indicators(store, IndicatorColumns, first)
+    rows = ", ".join(f"{count:,} {what}" for what, count in sorted(report.rows.items())) or "no finished period"
+    sys.stdout.write(f"{lake}: {rows}, in {files:,} files\n")
+    if late := {name: count for name, count in report.late.items() if count}:
+        counts = ", ".join(f"{count:,} of {name}" for name, count in late.items())
+        sys.stdout.write(f"trades that arrived too late for their bar: {counts}\n")
+
+
+@commands.command("restore")
 def restore(
     lake: Lake,
     topics: Topics = None,
@@ -157,7 +205,7 @@ def restore(
     Keys, values, headers, timestamps, partitions and offsets are restored. The lake is verified first. The target
     topics must be empty, or left by an interrupted restore; their retention is set to unlimited.
 
-    Example: quorum restore s3://bucket/lake --topic journal --namespace restored.
+    Example: quorum lake restore s3://bucket/lake --topic journal --namespace restored.
     """
     from msgspec import structs
 
@@ -181,6 +229,69 @@ def restore(
             sys.stdout.write(f"  {retimed:,} of them had no producer timestamp and got new ones\n")
         for each in (each for each in parts if topic == JOURNAL and each.ends_at):
             sys.stdout.write(f"  partition {each.partition} ends at {moment(each.ends_at)} UTC\n")
+
+
+@commands.command("postgres")
+def postgres(
+    ctx: typer.Context,
+    dsn: Annotated[
+        str, typer.Argument(metavar="DSN", help="The database. Put its password in PGPASSWORD or ~/.pgpass.")
+    ],
+    runs: Annotated[
+        list[Path] | None, typer.Argument(metavar="[RUN]...", help="Run folders to load instead of the live books.")
+    ] = None,
+    once: Annotated[bool, typer.Option("--once", help="Exit at the current end of the log.")] = False,
+    rebuild: Annotated[
+        bool, typer.Option("--rebuild", help="Replace the rows of the live books in one transaction, then exit.")
+    ] = False,
+    allow_gaps: Annotated[
+        bool, typer.Option("--allow-gaps", help="Continue if Kafka has deleted records, and list them in ml.gaps.")
+    ] = False,
+) -> None:
+    """Copy predictions, outcomes and decisions to PostgreSQL.
+
+    Writes them and risk events to the schema `ml`, each exactly once. Follows the live books on Kafka until it is
+    stopped. With run folders, it replaces their rows and exits.
+
+    \b
+    Examples:
+      quorum lake postgres postgresql://quorum@localhost/trading
+      quorum lake postgres dbname=trading out/demo/run
+    """
+    from quorum.streams.postgres.database import connect
+
+    if runs:
+        from quorum.replay.rundir import open_run
+        from quorum.streams.postgres.runs import project_run
+
+        refuse_options(ctx, "run folders", "once", "rebuild", "allow_gaps")
+        for run in runs:
+            open_run(run)
+        with connect(dsn) as connection:
+            for run in runs:
+                sys.stdout.write(f"{project_run(connection, run)}\n")
+        return
+
+    from quorum.cli.cluster import cluster
+    from quorum.streams.monitoring import logs
+    from quorum.streams.postgres.projector import Projector, follow
+    from quorum.streams.shutdown import stop_on_signal
+
+    kafka = cluster()
+    if once or rebuild:
+        with connect(dsn) as connection:
+            sys.stdout.write(f"{Projector(connection, kafka, allow_gaps=allow_gaps).catch_up(rebuild=rebuild)}\n")
+    else:
+        logs.configure("projector", secrets=[kafka.password])
+        with stop_on_signal() as stopping:
+            follow(dsn, kafka, stopping, allow_gaps=allow_gaps)
+
+
+def _day(text: str) -> date:
+    try:
+        return date.fromisoformat(text)
+    except ValueError:
+        raise StoreError(f"{text!r} is not a date; write 2024-01-31") from None
 
 
 def _heads(options: Sequence[str], file: Path | None, topics: Sequence[str]) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""`quorum drill`: starts a drill, and talks to the running one from the operator's shell."""
+"""`quorum ops drill`: starts a drill, and talks to the running one from the operator's shell."""
 
 from __future__ import annotations
 
@@ -8,15 +8,10 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.drills import ADDRESS
+from quorum.cli.ops.drills import ADDRESS
 from quorum.schemas.errors import QuorumError
 
 VERBS = ("done", "services", "start", "stop", "restart")
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command()(drill)
 
 
 def drill(
@@ -29,17 +24,17 @@ def drill(
     something, and shows the alert. You repair it in a second shell with the ordinary commands. The log decides whether
     you have passed. Ctrl-C gives up; either way the drill removes what it created. Exits with 1 unless you pass.
 
-    In the second shell, `quorum drill done` asks for the grade. `quorum drill services`, `start`, `stop` and `restart`
-    stand in for systemctl, docker compose or kubectl.
+    In the second shell, `quorum ops drill done` asks for the grade. `services`, `start`, `stop` and `restart` in place
+    of `done` stand in for systemctl, docker compose or kubectl.
 
-    Example: quorum drill stopped-book
+    Example: quorum ops drill stopped-book
 
-    Example: quorum drill restart desk
+    Example: quorum ops drill restart desk
     """
     if name in VERBS:
         _ask(name, services or [])
         return
-    from quorum.cli.drills.incidents import DRILLS
+    from quorum.cli.ops.drills.incidents import DRILLS
 
     if not name:
         sys.stdout.writelines(f"{each:18}docs/runbook/{each}.md\n" for each in DRILLS)
@@ -48,7 +43,7 @@ def drill(
             f"there is no drill {' '.join([name, *(services or ())])!r}; choose one of {', '.join(DRILLS)}"
         )
     else:
-        from quorum.cli.drills.running import run_drill
+        from quorum.cli.ops.drills.running import run_drill
 
         raise typer.Exit(0 if run_drill(name, DRILLS[name]) else 1)
 
@@ -59,7 +54,7 @@ def _ask(verb: str, services: list[str]) -> None:
     from urllib.request import ProxyHandler, build_opener
 
     if ADDRESS not in os.environ:
-        raise QuorumError("this shell is in no drill; run the line that `quorum drill NAME` has printed")
+        raise QuorumError("this shell is in no drill; run the line that `quorum ops drill NAME` has printed")
     try:
         with build_opener(ProxyHandler({})).open(
             f"{os.environ[ADDRESS]}/{verb}", json.dumps(services).encode()

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
-from quorum.cli.drills.grading import Check, Drill, Evidence, runs
-from quorum.cli.drills.stage import Stage
-from quorum.cli.drills.world import PRICE, SYMBOL
+from quorum.cli.ops.drills.grading import Check, Drill, Evidence, runs
+from quorum.cli.ops.drills.stage import Stage
+from quorum.cli.ops.drills.world import PRICE, SYMBOL
 from quorum.connectors.files.trust import trust_folder
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.opening import open_store

@@ -22,11 +22,11 @@ from msgspec.structs import asdict, replace
 
 from quorum.cli.cluster import cluster
 from quorum.cli.console import Bar
-from quorum.cli.drills import ADDRESS, NAMESPACE_PREFIX
-from quorum.cli.drills.grading import HOUSE_RULES, Check, Drill, grade
-from quorum.cli.drills.services import SETTINGS, isolate
-from quorum.cli.drills.stage import BOOK, FILE, Stage
-from quorum.cli.drills.world import World
+from quorum.cli.ops.drills import ADDRESS, NAMESPACE_PREFIX
+from quorum.cli.ops.drills.grading import HOUSE_RULES, Check, Drill, grade
+from quorum.cli.ops.drills.services import SETTINGS, isolate
+from quorum.cli.ops.drills.stage import BOOK, FILE, Stage
+from quorum.cli.ops.drills.world import World
 from quorum.connectors.testvenue.server import Request, Response, serve
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
@@ -49,8 +49,8 @@ Work in a second shell, and begin there with this line:
     . {enter}
 
 The book's file is {file}, the workers' settings are in {settings}, and their logs in logs/.
-`quorum drill services` lists the workers, and `quorum drill start|stop|restart [SERVICE]` controls them.
-When the incident is over, run `quorum drill done`. Ctrl-C here gives up. The clock is running.
+`quorum ops drill services` lists the workers, and `quorum ops drill start|stop|restart [SERVICE]` controls them.
+When the incident is over, run `quorum ops drill done`. Ctrl-C here gives up. The clock is running.
 """
 
 
@@ -180,7 +180,7 @@ class _Session:
         if failed and not did_harm:
             return (
                 1,
-                f"{lines}\nNot over yet, after {minutes:.1f} minutes. Carry on, then run `quorum drill done` again.",
+                f"{lines}\nNot over yet, after {minutes:.1f} minutes. Go on, then run `quorum ops drill done` again.",
             )
         self.has_passed = not failed
         result = "FAILED: you did harm" if did_harm else "PASSED"

@@ -1,4 +1,4 @@
-"""`quorum data`: checks an archive for faults, and maps the time that it covers."""
+"""`quorum data check`: finds the faults of an archive, and maps the time that it covers."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from quorum.schemas.errors import ArchiveError
+
 if TYPE_CHECKING:
     from rich.text import Text
 
@@ -17,22 +19,10 @@ if TYPE_CHECKING:
     from quorum.connectors.inspection.checking import Found, Overlap, SeriesFound
     from quorum.connectors.inspection.coverage import Cells, Covered
 
-CHECK_EXAMPLES = """
-\b
-As a table; for scripts, as JSON with an exit code:
-  quorum data check archive
-  quorum data check s3://lake/archive --strict --json
-"""
-SHOW_EXAMPLES = """
-\b
-In the terminal, and as a page that works offline:
-  quorum data show archive
-  quorum data show archive --html coverage.html
-"""
 WRONG = 1
 MAX_SERIES = 20
 """Above this number of series, those without findings are only counted."""
-RULES = (
+OUTLIERS = (
     "Outliers are moves from row to row beyond ten robust standard deviations, each 1.4826 times the median absolute"
     " nonzero move (Rousseeuw and Croux, 1993); they are not necessarily errors."
 )
@@ -50,64 +40,41 @@ TICK_COLUMNS = 12
 WIDEST = 4
 """Maximum width of a cell, in columns."""
 
-app = typer.Typer(
-    help="Check an archive for faults, or show what time it covers.", no_args_is_help=True, rich_markup_mode=None
-)
 
-
-def register(parent: typer.Typer) -> None:
-    """Add the command group."""
-    parent.add_typer(app, name="data")
-
-
-@app.command(epilog=CHECK_EXAMPLES)
 def check(
     archive: Annotated[str, typer.Argument(help="A folder, or s3://BUCKET/PREFIX; an archive or a lake.")],
     strict: Annotated[bool, typer.Option("--strict", help="Exit 1 if there are faults.")] = False,
-    as_json: Annotated[bool, typer.Option("--json", help="Print all findings as JSON.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print all findings as JSON, without the map.")] = False,
+    html: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the map as an interactive page.")] = None,
 ) -> None:
-    """Find gaps, duplicates, outliers and other faults.
+    """Map the time that an archive covers, and find its faults.
 
-    Also finds clock skew, conflicting sources, and empty or unordered files. Changes nothing. Outliers and overlapping
-    sources that agree are reported, but don't count as wrong.
+    In the map, each series is a line, and each cell an hour, a day or more. Cells of bars show the share of expected
+    bars; cells of ticks and texts, the number of rows relative to a typical cell.
+
+    Faults are gaps, duplicates, spikes, clock skew, conflicting sources, and empty or unordered files. Outliers and
+    overlapping sources that agree are reported, but are no faults. Changes nothing.
+
+    \b
+    Examples:
+      quorum data check archive --html coverage.html
+      quorum data check s3://lake/archive --strict --json
     """
     import msgspec
 
     from quorum.connectors.inspection.checking import check_archive
 
     found = _read(archive, "checking", check_archive)
+    if html is not None:
+        _write_map(archive, html)
+    elif not as_json:
+        _print_map(archive)
     if as_json:
         sys.stdout.write(msgspec.json.encode(found).decode() + "\n")
     else:
         _print_found(found)
     if strict and found.wrong:
         raise typer.Exit(WRONG)
-
-
-@app.command(epilog=SHOW_EXAMPLES)
-def show(
-    archive: Annotated[str, typer.Argument(help="A folder, or s3://BUCKET/PREFIX; an archive or a lake.")],
-    html: Annotated[Path | None, typer.Option(help="Write an interactive map to this file instead.")] = None,
-) -> None:
-    """Draw a heat map of the time that an archive covers.
-
-    Each series is a line; each cell is an hour, a day or more. Cells of bars show the share of expected bars; cells of
-    ticks and texts, the number of rows relative to a typical cell.
-    """
-    from quorum.connectors.inspection.coverage import cells, coverage
-    from quorum.schemas.errors import ArchiveError
-
-    found = _read(archive, "reading", coverage)
-    if html is None:
-        _print_map(found, cells)
-        return
-    from quorum.replay.report.coverage import write_coverage_page
-
-    try:
-        write_coverage_page(archive, found, html)
-    except OSError as error:
-        raise ArchiveError(f"{html}: cannot be written: {error.strerror}") from None
-    sys.stdout.write(f"{html}: {len(found):,} series\n")
 
 
 def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: ANN401 - the result of `read`
@@ -148,7 +115,7 @@ def _print_found(found: Found) -> None:
         console.print(_agreement(each), markup=False, highlight=False, soft_wrap=True)
     for line in mixed_lengths((each.key, each.interval_ns) for each in found.series if each.interval_ns):
         console.print(line, markup=False, highlight=False, soft_wrap=True)
-    console.print(RULES, style="dim", highlight=False, soft_wrap=True)
+    console.print(OUTLIERS, style="dim", highlight=False, soft_wrap=True)
     listed = ", ".join(_problems(found))
     verdict = f"Found: {listed}. A replay uses the archive as it is." if found.wrong else "No faults found."
     console.print(verdict, highlight=False, soft_wrap=True)
@@ -217,18 +184,38 @@ def _agreement(each: Overlap) -> str:
     return f"{both}; {each.differing:,} differ, by up to {each.largest_pct:g} %; first at {each.at}"
 
 
-def _print_map(found: list[Covered], cut: Callable[..., Cells]) -> None:
+def _write_map(archive: str, html: Path) -> None:
+    from quorum.connectors.inspection.coverage import coverage
+    from quorum.replay.report.coverage import write_coverage_page
+
+    found = _read(archive, "mapping", coverage)
+    try:
+        write_coverage_page(archive, found, html)
+    except OSError as error:
+        raise ArchiveError(f"{html}: cannot be written: {error.strerror}") from None
+    sys.stderr.write(f"{html}: {len(found):,} series\n")
+
+
+def _print_map(archive: str) -> None:
+    """Print the map, or why there is none: a faulty file must not keep the findings from being printed."""
     from rich.text import Text
 
     from quorum.cli.console import Console
-    from quorum.connectors.inspection.coverage import rows_in, series_name, shares
+    from quorum.connectors.inspection.coverage import cells, coverage, rows_in, series_name, shares
 
     console = Console()
+    try:
+        found: list[Covered] = _read(archive, "mapping", coverage)
+    except ArchiveError as error:
+        console.print(f"No map: {error}", highlight=False, soft_wrap=True)
+        return
+    if not found:
+        return
     labels = [series_name(each.key, each.kind, each.interval_ns) for each in found]
     totals = [f"{int(each.rows.sum()):,}" for each in found]
     left, right = max(map(len, labels)) + 1, max(map(len, totals)) + 1
     room = max(10, console.width - left - right)
-    grid = cut(found, room)
+    grid = cells(found, room)
     wide = max(1, min(WIDEST, room // grid.size))
     for each, label, total in zip(found, labels, totals, strict=True):
         line = Text(label.ljust(left))

@@ -1,7 +1,8 @@
-"""`quorum letters`: lists dead letters, the records that were refused, and shows their bytes."""
+"""`quorum ops letters`: lists dead letters, the records that were refused, and shows their bytes."""
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -9,54 +10,61 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.options import refuse_options
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.schemas.events.operations import RecordRefused
 
 SHOWN_BYTES = 2_000
-commands = typer.Typer(name="letters", no_args_is_help=True, rich_markup_mode=None)
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command group."""
-    app.add_typer(commands, help="Inspect dead letters: records that were refused.")
-
-
-@commands.command("list")
-def listed(
+def letters(
+    ctx: typer.Context,
+    position: Annotated[str, typer.Argument(metavar="[POSITION]", help="TOPIC/PARTITION/OFFSET, from the list.")] = "",
     newest: Annotated[int, typer.Option(min=1, help="Number of dead letters to list.")] = 20,
     duplicates: Annotated[
         bool, typer.Option("--duplicates", help="Include duplicates, such as those after a restart.")
     ] = False,
 ) -> None:
-    """List the newest dead letters, newest last."""
+    """List dead letters: the records that were refused.
+
+    The newest is last. With POSITION, prints that record's bytes, escaped.
+
+    Example: quorum ops letters news/0/17
+    """
+    if not position:
+        _list(newest, duplicates=duplicates)
+        return
+    refuse_options(ctx, "one dead letter", "newest", "duplicates")
+    if not re.match(r"[^/]+/\d+/\d+", position):
+        raise QuorumError(f"{position!r} is not a position; write TOPIC/PARTITION/OFFSET, as in news/0/17")
+    _show(position)
+
+
+def _list(newest: int, *, duplicates: bool) -> None:
     from quorum.schemas.refusals import DUPLICATE, reason_class
 
-    letters: list[RecordRefused] = []
+    listed: list[RecordRefused] = []
     left_out = 0
     for letter in _newest_first():
-        if any(letter.id == each.id for each in letters):  # written again after a crash
+        if any(letter.id == each.id for each in listed):  # written again after a crash
             continue
         if reason_class(letter.reason) == DUPLICATE and not duplicates:
             left_out += 1
             continue
-        letters.append(letter)
-        if len(letters) == newest:
+        listed.append(letter)
+        if len(listed) == newest:
             break
-    if not letters:
+    if not listed:
         sys.stdout.write("no dead letters\n")
-    for letter in reversed(letters):
+    for letter in reversed(listed):
         sys.stdout.write(f"{line_of(letter)}\n")
     if left_out:
         sys.stdout.write(f"{left_out:,} duplicates not shown; --duplicates lists them\n")
 
 
-@commands.command("show")
-def show(
-    position: Annotated[str, typer.Argument(metavar="POSITION", help="topic/partition/offset, as printed by `list`.")],
-) -> None:
-    """Show one dead letter, its bytes escaped."""
+def _show(position: str) -> None:
     for letter in _newest_first():
         if letter.position == position:
             more = len(letter.payload) - SHOWN_BYTES
@@ -64,7 +72,7 @@ def show(
             if more > 0:
                 sys.stdout.write(f"... and {more:,} more bytes\n")
             return
-    raise QuorumError(f"no dead letter at {position}; `quorum letters list` prints the newest")
+    raise QuorumError(f"no dead letter at {position}; `quorum ops letters` prints the newest")
 
 
 def line_of(letter: RecordRefused) -> str:

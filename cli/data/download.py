@@ -1,4 +1,4 @@
-"""`quorum backfill`: downloads a market's history from its exchange into an archive, and resumes where it ended."""
+"""`quorum data download`: fetches a market's history from its exchange, and resumes where it ended."""
 
 from __future__ import annotations
 
@@ -15,38 +15,12 @@ if TYPE_CHECKING:
     from quorum.connectors.backfill.state import BackfillRequest
     from quorum.connectors.store.protocol import Store
 
-EXAMPLES = """
-\b
-A year of one-minute bars, and later the bars since then:
-  quorum backfill ohlcv --exchange binance --symbol BTC/USDT --since 2025-01-01 \\
-    --until 2026-01-01 --into archive
-  quorum backfill ohlcv --exchange binance --symbol BTC/USDT --since 2025-01-01 --into archive
-
-\b
-Hourly bars of a perpetual, into a bucket:
-  quorum backfill ohlcv --exchange binance --symbol BTC/USDT:USDT --timeframe 1h \\
-    --since 2020-01-01 --into s3://lake/archive
-
-\b
-The funding rates of a perpetual:
-  quorum backfill funding --exchange binance --symbol BTC/USDT:USDT --since 2025-01-01
-
-\b
-Every trade of a day:
-  quorum backfill trades --exchange kraken --symbol BTC/USD --since 2026-03-01 \\
-    --until 2026-03-02 --into archive
-"""
 INTERRUPTED = 130
 SETTLED_MIN = 1
 """Minimum age of the data to fetch, in minutes; exchanges may still revise newer data."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command."""
-    app.command("backfill", epilog=EXAMPLES)(backfill_)
-
-
-def backfill_(
+def download(
     what: Annotated[
         Literal["ohlcv", "trades", "funding"],
         typer.Argument(help="ohlcv: bars; trades: every trade; funding: a perpetual's rates."),
@@ -59,11 +33,31 @@ def backfill_(
     timeframe: Annotated[str, typer.Option(help="Bar length: 1m, 15m, 1h, 1d.")] = "1m",
     instrument: Annotated[str, typer.Option(help="Name in the archive. Default: SYMBOL@EXCHANGE.")] = "",
 ) -> None:
-    """Download a market's history from its exchange.
+    """Download a market's history from its exchange into an archive.
 
     Skips what the archive already has. Progress is saved per month of bars or hour of trades, so after Ctrl-C the same
     command resumes. At the end, the whole period is checked for gaps. Minutes without a trade may have no candle; such
     gaps are not filled.
+
+    \b
+    A year of one-minute bars, and later the bars since then:
+      quorum data download ohlcv --exchange binance --symbol BTC/USDT --since 2025-01-01 \\
+        --until 2026-01-01 --into archive
+      quorum data download ohlcv --exchange binance --symbol BTC/USDT --since 2025-01-01 --into archive
+
+    \b
+    Hourly bars of a perpetual, into a bucket:
+      quorum data download ohlcv --exchange binance --symbol BTC/USDT:USDT --timeframe 1h \\
+        --since 2020-01-01 --into s3://lake/archive
+
+    \b
+    The funding rates of a perpetual:
+      quorum data download funding --exchange binance --symbol BTC/USDT:USDT --since 2025-01-01
+
+    \b
+    Every trade of a day:
+      quorum data download trades --exchange kraken --symbol BTC/USD --since 2026-03-01 \\
+        --until 2026-03-02 --into archive
     """
     import asyncio
 

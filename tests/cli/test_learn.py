@@ -29,7 +29,7 @@ WINS, LOSES = [100.0, 104.0, 112.0, 107.0], [100.0, 104.0, 100.0, 100.0]
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    root = tmp_path_factory.mktemp("nightly")
+    root = tmp_path_factory.mktemp("learn")
     closes = (2 * WINS + LOSES + 3 * WINS) * 66
     bars = [bar(BTC, 60 * n, b, open=a, high=max(a, b)) for n, (a, b) in enumerate(pairwise([100.0, *closes]))]
     archive(root / "archive", bars=bars)
@@ -45,12 +45,12 @@ def replayed(folder: Path, name: str, lessons: str, *options: str) -> Path:
 
 
 def test_the_printed_lesson_can_be_pasted_into_the_book(folder: Path) -> None:
-    result = quorum("nightly", folder / "plain.yaml")
+    result = quorum("control", "learn", folder / "plain.yaml")
     assert "hours=08-12: proposed" in result.out, result
     run = replayed(folder, "pasted", result.out[result.out.index("lessons:") :], "--no-report", "--to", "2017-07-20")
     assert "the result is too good" in (run / "summary.json").read_text()
-    assert json.loads(quorum("lessons", "show", run, "--json").out)["win_rates"][0]["rate"] == 1
-    assert "Too few trades" in quorum("nightly", run).out
+    assert json.loads(quorum("control", "pending", run, "--kind", "lesson", "--json").out)["win_rates"][0]["rate"] == 1
+    assert "Too few trades" in quorum("control", "learn", run).out
 
 
 def test_a_trusting_backtest_learns_as_it_goes_and_passes_the_audit(folder: Path) -> None:
@@ -59,7 +59,7 @@ def test_a_trusting_backtest_learns_as_it_goes_and_passes_the_audit(folder: Path
     [lesson] = RunDir(run).events("risk-decisions", LessonProposed)
     assert {each.limit for each in RunDir(run).events("risk-decisions", TradeRejected)} == {f"lesson {lesson.id}"}
     assert quorum("audit", run).code == 0
-    for text in (quorum("lessons", "show", run).out, (run / "report.html").read_text()):
+    for text in (quorum("control", "pending", run).out, (run / "report.html").read_text()):
         assert "hours=08-12: in force until" in text
     with serving(run) as server:
         [source] = server.sources.all()
@@ -71,6 +71,6 @@ def test_a_trusting_backtest_learns_as_it_goes_and_passes_the_audit(folder: Path
 
 
 def test_what_has_no_trades_to_read_is_refused(folder: Path) -> None:
-    assert "lessons.learn: true" in refusal("nightly", SESSION)
-    assert "is not the folder of a run" in refusal("lessons", "show", folder)
-    assert "apply to a BOOK.yaml" in refusal("nightly", "my", "--from", "2020-01-01")
+    assert "lessons.learn: true" in refusal("control", "learn", SESSION)
+    assert "is not the folder of a run" in refusal("control", "pending", folder, "--kind", "lesson")
+    assert "--from does not apply" in refusal("control", "learn", "my", "--from", "2020-01-01")

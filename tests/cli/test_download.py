@@ -1,4 +1,4 @@
-"""`quorum backfill`: its report, interruption and resumption, and its errors."""
+"""`quorum data download`: its report, interruption and resumption, and its errors."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
 
 
 def backfill(into: Path, *options: str, what: str = "ohlcv", symbol: str = "BTC/USDT") -> CommandResult:
-    return quorum("backfill", what, "--exchange", "binance", "--symbol", symbol, "--into", into, *(options or DAY))
+    return quorum(
+        "data", "download", what, "--exchange", "binance", "--symbol", symbol, "--into", into, *(options or DAY)
+    )
 
 
 def test_backfill_of_a_day_reports_new_rows_and_gaps(served: Served) -> None:
@@ -76,11 +78,21 @@ def test_an_interrupted_backfill_resumes_without_loss(served: Served) -> None:
 
 def test_backfill_never_requests_future_data(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     _, into = served
-    monkeypatch.setattr("quorum.cli.data.backfill.time.time_ns", lambda: (START_MS + DAY_MS + 100_000) * NS_PER_MS)
+    monkeypatch.setattr("quorum.cli.data.download.time.time_ns", lambda: (START_MS + DAY_MS + 100_000) * NS_PER_MS)
     result = backfill(into, "--since", "2024-01-15", "--until", "2030-01-01")
     assert "to 2024-01-16T00:00:00Z" in result.out
     assert "must be before the end (a minute ago)" in refusal(
-        "backfill", "ohlcv", "--exchange", "binance", "--symbol", "BTC/USDT", "--since", "2024-01-17", "--into", into
+        "data",
+        "download",
+        "ohlcv",
+        "--exchange",
+        "binance",
+        "--symbol",
+        "BTC/USDT",
+        "--since",
+        "2024-01-17",
+        "--into",
+        into,
     )
 
 
@@ -104,11 +116,13 @@ def test_backfill_never_requests_future_data(served: Served, monkeypatch: pytest
     ],
 )
 def test_rejects_a_bad_option_in_one_sentence(options: tuple[str, ...], message: str, served: Served) -> None:
-    assert message in refusal("backfill", *options, "--into", served[1])
+    assert message in refusal("data", "download", *options, "--into", served[1])
     assert not served[1].exists()
 
 
 def test_rejects_trades_that_could_be_lost_between_pages(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(venue, "NUMBERED", ())
-    error = refusal("backfill", "trades", "--exchange", "binance", "--symbol", "BTC/USDT", *DAY, "--into", served[1])
+    error = refusal(
+        "data", "download", "trades", "--exchange", "binance", "--symbol", "BTC/USDT", *DAY, "--into", served[1]
+    )
     assert "its trades cannot be fetched completely" in error

@@ -13,9 +13,9 @@ import yaml
 
 from quorum.cli.book.files import load_book, trust_books
 from quorum.cli.cluster import loaded_registry
-from quorum.cli.drills.services import Services
-from quorum.cli.drills.world import INSTRUMENT, PRICE, World
 from quorum.cli.live.control import envelope
+from quorum.cli.ops.drills.services import Services
+from quorum.cli.ops.drills.world import INSTRUMENT, PRICE, World
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError

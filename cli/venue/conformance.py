@@ -1,4 +1,4 @@
-"""`quorum conformance`: tests whether your own executor follows Quorum's contract."""
+"""`quorum venue conformance`: tests whether your own executor follows Quorum's contract."""
 
 from __future__ import annotations
 
@@ -17,33 +17,23 @@ from typing import TYPE_CHECKING, Annotated, Self
 
 import typer
 
+from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.output import json_text
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from quorum.streams.conformance.rules import Finding
+    from quorum.streams.conformance.requirements import Finding
     from quorum.streams.kafka.settings import Kafka
 
 BROKEN = 1
 PAUSE_S = 0.5
 """Delay before a stopped executor is restarted."""
 SHOWN_BREACHES = 5
-"""Maximum number of breaches printed per rule; --json prints all."""
-commands = typer.Typer(name="conformance", no_args_is_help=True, rich_markup_mode=None)
+"""Maximum number of breaches printed per requirement; --json prints all."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command group."""
-    app.add_typer(commands, help="Test your own executor against Quorum's contract.")
-
-
-@commands.callback()
-def group() -> None:
-    """Test your own executor against Quorum's contract."""
-
-
-@commands.command("executor")
-def executor(
+def conformance(
+    ctx: typer.Context,
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose first instrument is traded.")],
     run: Annotated[str, typer.Option(help="Command that starts the executor, which is killed and restarted.")] = "",
     restart_command: Annotated[str, typer.Option(help="Command that restarts an executor running elsewhere.")] = "",
@@ -51,21 +41,24 @@ def executor(
     quantity: Annotated[str, typer.Option(help="Order quantity; 0: a few lots.")] = "0",
     wait: Annotated[float, typer.Option(min=1, help="Seconds to wait for an answer.")] = 20.0,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON document.")] = False,
+    overrides: Overrides = None,
 ) -> None:
-    """Test an executor with scripted orders.
+    """Test your own executor with scripted orders.
 
-    Reports which rules of docs/executing.md it breaks. The test uses the topics of QUORUM_KAFKA_NAMESPACE, or temporary
-    ones if it is not set. Without --run, it prints the topics and asks you to start and restart the executor. Use a
-    paper or test account with no position in the instrument.
+    Reports which requirements of docs/executing.md it breaks. The test uses the topics of QUORUM_KAFKA_NAMESPACE, or
+    temporary ones if it is not set. Without --run, it prints the topics and asks you to start and restart the executor.
+    Use a paper or test account with no position in the instrument.
 
-    Example: quorum conformance executor examples/btc.yaml --run "quorum worker executor"
+    Example: quorum venue conformance examples/btc.yaml --run "quorum ops worker executor"
     """
     from quorum.cli.book.files import load_book
     from quorum.streams.conformance.player import Settings
-    from quorum.streams.conformance.rules import judge
+    from quorum.streams.conformance.requirements import judge
     from quorum.streams.conformance.script import play
 
-    read = load_book(book)
+    if run:
+        refuse_options(ctx, "--run, which restarts the executor itself", "restart_command")
+    read = load_book(book, overrides)
     settings = Settings(
         price=_amount("--price", price, above=True), quantity=_amount("--quantity", quantity), wait_s=wait
     )
@@ -192,7 +185,7 @@ class Supervised:
 
 
 def print_findings(findings: Sequence[Finding]) -> None:
-    """Print a table of the rules, then each breach with its record, escaped."""
+    """Print a table of the requirements, then each breach with its record, escaped."""
     from rich.table import Table
     from rich.text import Text
 
@@ -201,19 +194,21 @@ def print_findings(findings: Sequence[Finding]) -> None:
 
     styles = {"kept": "green", "broken": "bold red", "not shown": "yellow"}
     table = Table(box=None, padding=(0, 2, 0, 0), pad_edge=False)
-    for column in ("rule", "verdict", "requirement"):
+    for column in ("requirement", "result", "promise"):
         table.add_column(column)
     for finding in findings:
-        table.add_row(finding.rule, Text(finding.verdict, style=styles[finding.verdict]), finding.promise)
+        table.add_row(finding.requirement, Text(finding.verdict, style=styles[finding.verdict]), finding.promise)
     console = Console()
     console.print(table)
-    if any(finding.rule == "readable" and finding.breaches for finding in findings):
+    if any(finding.requirement == "readable" and finding.breaches for finding in findings):
         console.print("The test ended at the first record that Quorum would refuse. Correct it and run the test again.")
     for finding in findings:
         for breach in finding.breaches[:SHOWN_BREACHES]:
             about = f" ({breach.scenario}, order {breach.order[:8]})" if breach.order else ""
-            console.print(Text(f"{finding.rule}{about}: {printable(breach.text)}", style="red"))
+            console.print(Text(f"{finding.requirement}{about}: {printable(breach.text)}", style="red"))
             if breach.record:
                 console.print(Text(f"    {breach.position}  {printable(breach.record)}"), soft_wrap=True)
         if len(finding.breaches) > SHOWN_BREACHES:
-            console.print(f"{finding.rule}: and {len(finding.breaches) - SHOWN_BREACHES} more (--json lists all)")
+            console.print(
+                f"{finding.requirement}: and {len(finding.breaches) - SHOWN_BREACHES} more (--json lists all)"
+            )

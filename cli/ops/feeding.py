@@ -1,4 +1,4 @@
-"""`quorum worker feed`: publishes market data or texts from a source to Kafka."""
+"""`quorum ops worker feed`: publishes market data or texts from a source to Kafka."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def run_feed(names: list[str], path: Path | None, worker: str, port: int, host: 
     from quorum.streams.shutdown import stop_on_signal
 
     if path is None or len(names) != 1:
-        raise FeedError("name one feed and the file that defines it: `quorum worker feed NAME --feeds feeds.yaml`")
+        raise FeedError("name one feed and the file that defines it: `quorum ops worker feed NAME --feeds feeds.yaml`")
     (name,) = names
     feeds = load_feeds(path)
     if name not in feeds:

@@ -1,0 +1,1 @@
+"""`quorum ops`: the commands that run a deployment."""

@@ -1,0 +1,17 @@
+"""`quorum ops`: the commands that start workers, grant access and test a deployment."""
+
+from __future__ import annotations
+
+import typer
+
+from quorum.cli.ops.acl import acl
+from quorum.cli.ops.alerts import alerts
+from quorum.cli.ops.drills.commands import drill
+from quorum.cli.ops.letters import letters
+from quorum.cli.ops.mcp import mcp
+from quorum.cli.ops.tokens import key, token
+from quorum.cli.ops.worker import worker
+
+commands = typer.Typer(help="Run a deployment: workers, access, alerts, drills, MCP.", rich_markup_mode=None)
+for command in (worker, acl, alerts, letters, drill, token, key, mcp):
+    commands.command()(command)

@@ -1,0 +1,13 @@
+"""`quorum venue`: the commands that test an account, an executor or a book before it trades real money."""
+
+from __future__ import annotations
+
+import typer
+
+from quorum.cli.venue.conformance import conformance
+from quorum.cli.venue.inspecting import check, reconcile
+from quorum.cli.venue.simulate import simulate
+
+commands = typer.Typer(help="Simulate a venue; check an account or your own executor.", rich_markup_mode=None)
+for command in (simulate, check, reconcile, conformance):
+    commands.command()(command)

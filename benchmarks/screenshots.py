@@ -62,7 +62,7 @@ def _of_a_live_book(page: Page, kafka: Kafka) -> None:
 
 def _main() -> None:
     with TemporaryDirectory() as folder, chromium() as browser:
-        run = demo_run(Path(folder, "demo"), "--fake-news")
+        run = demo_run(Path(folder, "demo"), "--days", "31", "--fake-news")
         with serving(run) as server, new_page(browser) as page:
             server.log_in(page)
             _of_a_run(page, RunDir(run))

@@ -74,8 +74,8 @@ CLICKS = {
 
 
 def demo_run(out: Path, *options: str) -> Path:
-    """Run `quorum demo`, and return the folder of its run."""
-    command = [sys.executable, "-m", "quorum.cli", "demo", "--out", str(out), *options]
+    """Run `quorum demo` on one-minute bars, and return the folder of its run."""
+    command = [sys.executable, "-m", "quorum.cli", "demo", "--bar-min", "1", "--out", str(out), *options]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - our own command
     return out / "run"
 

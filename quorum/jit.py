@@ -112,7 +112,7 @@ def repeated(runs: int) -> Iterator[None]:
 def pays(interpreting_s: float, compiling_s: float, is_cached: Callable[[], bool]) -> bool:
     """Return whether to use machine code for work that takes `interpreting_s` without it."""
     may_load = interpreting_s >= LOAD_S or "numba" in sys.modules
-    return mode() != "interpreted" and (interpreting_s >= compiling_s or (may_load and is_cached()))
+    return (interpreting_s >= compiling_s or (may_load and is_cached())) and mode() != "interpreted"
 
 
 def compile_in_background() -> None:

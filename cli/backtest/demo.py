@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shlex
 import sys
@@ -14,11 +15,14 @@ from quorum.schemas.errors import QuorumError
 
 OUT = Path("out") / "demo"
 INSTRUMENT = "BTC/USD@synthetic"
+NEWS_PER_DAY = 4
+"""Half the usual number if bars are long, because reading texts then takes most of the time."""
 
 
 def demo(
     out: Annotated[Path, typer.Option(help="Folder for archive, book and run; overwritten.")] = OUT,
-    days: Annotated[int, typer.Option(help="Days of market data.")] = 31,
+    days: Annotated[int, typer.Option(help="Days of market data.")] = 77,
+    bar_min: Annotated[int, typer.Option(help="Length of a bar, in minutes.")] = 240,
     seed: Annotated[int, typer.Option(help="Random seed; the same seed gives the same market.")] = 1,
     mode: Annotated[str, typer.Option(help="consensus, override or advisory.")] = "consensus",
     flash_crash: Annotated[bool, typer.Option("--flash-crash", help="Add a fall of 12 % within four minutes.")] = False,
@@ -31,27 +35,59 @@ def demo(
     Three offline voters and a trading rule decide. All prices, publishers and headlines are invented. Needs no network
     and no API key.
 
-    Example: quorum demo --days 7 --fake-news
+    Example: quorum demo --fake-news --flash-crash
+
+    Example: quorum demo --days 7 --bar-min 1
     """
     from quorum.cli.backtest.replay import INTERRUPTED, run_replay
-    from quorum.cli.book.files import load_book
-    from quorum.cli.book.fitting import Fitted, Traded
-    from quorum.cli.book.starter import book_yaml, write_book
-    from quorum.replay.settings import Settings
-    from quorum.replay.synthetic import Scenario, write_archive
+    from quorum.replay.collector import gc_paused
 
-    scenario = Scenario(instruments=(INSTRUMENT,), days=days, seed=seed, flash_crash=flash_crash, fake_news=fake_news)
-    book = out / "book.yaml"
-    title = "A book for a synthetic market: no data in it is real."
-    text = book_yaml("demo", Fitted((Traded(INSTRUMENT),)), mode, "archive", file=str(book), title=title)
-    try:
+    with gc_paused():
+        from quorum.cli.book.files import load_book
+        from quorum.cli.book.starter import write_book
+        from quorum.replay.settings import Settings
+        from quorum.replay.synthetic import Scenario, write_archive
+
+        scenario = Scenario((INSTRUMENT,), days, seed, flash_crash=flash_crash, fake_news=fake_news, bar_min=bar_min)
+        if bar_min > 1:
+            scenario = scenario._replace(news_per_day=NEWS_PER_DAY)
+        book = out / "book.yaml"
+        try:
+            scenario.check()
+        except ValueError as error:
+            raise QuorumError(f"the demo cannot be generated: {error}") from None
+        text = _book_yaml(book, mode, bar_min)
         rows = write_archive(out / "archive", scenario)
-    except ValueError as error:
-        raise QuorumError(f"the demo cannot be generated: {error}") from None
-    write_book(book, text, force=True)
-    sys.stdout.write(f"{out / 'archive'}: {rows:,} synthetic bars and texts of {days} days (seed {seed})\n")
-    if run_replay(load_book(book), Settings(archive=out / "archive", out=out / "run")):
-        raise typer.Exit(INTERRUPTED)
-    is_from_make = "MAKELEVEL" in os.environ and out == OUT  # then `quorum` need not be on the PATH
-    serve = "make serve" if is_from_make else shlex.join(["quorum", "serve", str(out / "run")])
-    sys.stdout.write(f"To see why it made each trade, in your browser: {serve}\n")
+        write_book(book, text, force=True)
+        sys.stdout.write(f"{out / 'archive'}: {rows:,} synthetic bars and texts of {days} days (seed {seed})\n")
+        if run_replay(load_book(book), Settings(archive=out / "archive", out=out / "run")):
+            raise typer.Exit(INTERRUPTED)
+    sys.stdout.write(_next_steps(out / "run"))
+
+
+def _book_yaml(file: Path, mode: str, bar_min: int) -> str:
+    """Return the starter book, with averages short enough for the 30 trades that a verdict on luck needs."""
+    from quorum.cli.book.fitting import Fitted, Traded
+    from quorum.cli.book.starter import book_yaml
+
+    fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
+    fitted = Fitted(
+        (Traded(INSTRUMENT),),
+        bar_s=60 * bar_min,
+        periods=(fast, 4 * fast),
+        flash_move_pct=round(min(8.0, 2.0 * spread), 1),  # less than the flash crash
+        crash_move_pct=round(0.5 * spread, 1),
+    )
+    title = "A book for a synthetic market: no data in it is real."
+    return book_yaml("demo", fitted, mode, "archive", file=str(file), title=title)
+
+
+def _next_steps(run: Path) -> str:
+    program = sys.argv[0] if "MAKELEVEL" in os.environ else "quorum"  # with make, it need not be on the PATH
+    steps = {
+        shlex.join([program, "explain", str(run)]): "where the result came from, and whether it is luck",
+        shlex.join([program, "replay", str(run), "--without", "textblob"]): "the same market without one voter",
+        shlex.join([program, "serve", str(run)]): "each trade with its news and votes, in your browser",
+    }
+    width = max(map(len, steps))
+    return "\nTry next:\n" + "".join(f"  {command:{width}}  # {shows}\n" for command, shows in steps.items())

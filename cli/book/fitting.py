@@ -54,11 +54,15 @@ class Fitted(NamedTuple):
     has_texts: bool = True
     text_keys: tuple[str, ...] | None = None
     """Keys of the texts to follow; None follows the instruments' own symbols."""
+    periods: tuple[int, int] | None = None
+    """Replaces the `averages` that suit the bar length."""
+    crash_move_pct: float | None = None
+    """Replaces the recommended `text.crash_move_pct`."""
 
     @property
     def averages(self) -> tuple[int, int]:
         """Periods of the fast and the slow moving average, in bars."""
-        return (60, 240) if self.bar_s < HOUR_S else (24, 96) if self.bar_s < DAY_S else (10, 50)
+        return self.periods or ((60, 240) if self.bar_s < HOUR_S else (24, 96) if self.bar_s < DAY_S else (10, 50))
 
     @property
     def keys(self) -> tuple[str, ...]:

@@ -99,7 +99,8 @@ def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:
     yield "instruments:", "with the steps of quantity and price"
     yield from ((f"  - {_flow(_instrument(each))}", "") for each in fitted.instruments)
     yield f"features: {{bar_s: {fitted.bar_s}, ema_fast: {fast}, ema_slow: {slow}}}", "bar in seconds, averages in bars"
-    yield f"text: {_flow({'keys': fitted.keys})}", "use only texts about these; [] uses all"
+    checked = {"crash_move_pct": fitted.crash_move_pct} if fitted.crash_move_pct else {}
+    yield f"text: {_flow({'keys': fitted.keys} | checked)}", "use only texts about these; [] uses all"
 
 
 def _instrument(traded: Traded) -> dict[str, object]:

@@ -32,6 +32,8 @@ MONTHLY_DAYS = 7
 reading a day of bars. With fewer days each gets its own file: if every day is a separate source, monthly files would
 have to be merged.
 """
+MONTHLY_TEXTS = 4_096
+"""Number of texts up to which the same applies to a month of texts."""
 ROW_GROUP_ROWS = 131_072
 """Number of rows that a reader holds in memory at a time."""
 
@@ -86,9 +88,9 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
     """Add a source's rows of one kind to an archive, and return the keys of its files.
 
     Rows may be in any order and must have the columns of `SCHEMAS[kind]`, without nulls. There is one file per day (for
-    ticks per hour; for a week or more of bars or rates per month). Existing files of the source with the same keys are
-    replaced, and others are kept; see `discard`. A folder gets all files or, on an error or interrupt, none; in a
-    bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
+    ticks per hour; for a week or more of bars, rates or few texts per month). Existing files of the source with the
+    same keys are replaced, and others are kept; see `discard`. A folder gets all files or, on an error or interrupt,
+    none; in a bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
     """
     store = store_of(root)
     parts = _partitions(kind, _sorted(kind, _conform(kind, table)), source_digest(source))
@@ -155,12 +157,13 @@ def _starts(topic: str, times: npt.NDArray[np.datetime64]) -> list[int]:
     if topic == "ticks":
         return _period_starts(times, "h")
     days = _period_starts(times, "D")
-    if topic not in ("bars", "funding"):
+    if topic in EVENT_KINDS:
         return days
     starts = []
     for lo, hi in pairwise([*_period_starts(times, "M"), len(times)]):
         within = [day for day in days if lo <= day < hi]
-        starts += within if len(within) < MONTHLY_DAYS else [lo]
+        is_daily = len(within) < MONTHLY_DAYS or (topic in TEXT_KINDS and hi - lo > MONTHLY_TEXTS)
+        starts += within if is_daily else [lo]
     return starts
 
 

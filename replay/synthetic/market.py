@@ -1,6 +1,6 @@
 """A synthetic market whose news precedes price moves by minutes, so that texts carry information.
 
-Each day of each instrument has its own random generators. Memory is therefore limited to one day, a longer market
+Each day of each instrument has its own random generators. Memory is therefore limited to one file, a longer market
 begins with the same data as a shorter one, and adding an instrument leaves the others unchanged. Only the days of the
 flash crash and of the attack depend on the market's length.
 """
@@ -8,7 +8,9 @@ flash crash and of the attack depend on the market's length.
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import numpy as np
@@ -39,7 +41,7 @@ from quorum.replay.synthetic.walk import (
     compounded,
     rows_of,
 )
-from quorum.schemas.base import NS_PER_MIN, base_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 
 KINDS = ("bars", "trades", "quotes", "tweets", "news")
 FIRST_PRICES = {"BTC": 40_000.0, "ETH": 2_400.0}
@@ -67,7 +69,7 @@ def write_archive(root: Path, scenario: Scenario) -> int:
     for index, instrument in enumerate(scenario.instruments):
         source = f"synthetic {instrument}"
         written: dict[str, list[str]] = {kind: [] for kind in KINDS}
-        for kind, table in _by_day_seen(scenario, index):
+        for kind, table in _by_file(scenario, index):
             written[kind] += archive.write(root, kind, table, source)
             rows += table.num_rows
         for kind, keys in written.items():
@@ -75,21 +77,23 @@ def write_archive(root: Path, scenario: Scenario) -> int:
     return rows
 
 
-def _by_day_seen(scenario: Scenario, index: int) -> Iterator[tuple[str, pa.Table]]:
-    """Yield one table per kind and day of observation, because the archive has one file per day.
+def _by_file(scenario: Scenario, index: int) -> Iterator[tuple[str, pa.Table]]:
+    """Yield one table per kind and file: for each day of observation or, if bars are longer than a minute, each month.
 
-    Rows that are observed after midnight are yielded with the next day.
+    Rows that are observed after its end are yielded with the next one.
     """
-    late: dict[str, pa.Table] = {}
+    waiting: dict[str, list[pa.Table]] = defaultdict(list)
     for day, bars in enumerate(daily_bars(scenario, index)):
-        last = day == scenario.days - 1
         for kind, made in _tables(scenario, index, day, bars):
-            table = pa.concat_tables([late[kind], made]) if kind in late else made
-            today = pc.less(table["observed_at"], day_start_ns(day + 1))
-            late[kind] = table.filter(pc.invert(today))
-            seen = table if last else table.filter(today)
-            if seen.num_rows:
-                yield kind, seen
+            waiting[kind].append(made)
+        end_ns, is_last = day_start_ns(day + 1), day == scenario.days - 1
+        if is_last or scenario.bar_min == 1 or datetime.fromtimestamp(end_ns // NS_PER_S, UTC).day == 1:
+            for kind, tables in waiting.items():
+                table = pa.concat_tables(tables)
+                is_seen = pc.less(table["observed_at"], end_ns)
+                tables[:] = [table.filter(pc.invert(is_seen))]
+                if seen := table if is_last else table.filter(is_seen):
+                    yield kind, seen
 
 
 def _tables(scenario: Scenario, index: int, day: int, bars: Bars) -> Iterator[tuple[str, pa.Table]]:
@@ -99,7 +103,7 @@ def _tables(scenario: Scenario, index: int, day: int, bars: Bars) -> Iterator[tu
         yield "trades", trades
         yield "quotes", quotes
     else:
-        yield "bars", bars_table(bars, instrument)
+        yield "bars", bars_table(_joined(bars, scenario.bar_min), instrument, scenario.bar_min)
     yield "news", press.news(scenario, index, day)
     yield "tweets", press.tweets(scenario, index, day)
 
@@ -119,6 +123,20 @@ def daily_bars(scenario: Scenario, index: int) -> Iterator[Bars]:
         yield bars
 
 
+def _joined(bars: Bars, bar_min: int) -> Bars:
+    """Join one-minute bars into bars of `bar_min` minutes."""
+    bar_ns = bar_min * NS_PER_MIN
+    closed_at, first, count = np.unique(-(-bars.closed_at // bar_ns) * bar_ns, return_index=True, return_counts=True)
+    return Bars(
+        closed_at=closed_at,
+        open=bars.open[first],
+        high=np.maximum.reduceat(bars.high, first),
+        low=np.minimum.reduceat(bars.low, first),
+        close=bars.close[first + count - 1],
+        volume=np.round(np.add.reduceat(bars.volume, first), VOLUME_DECIMALS),
+    )
+
+
 def _returns(scenario: Scenario, index: int, day: int) -> tuple[Floats, Floats]:
     """Return each minute's return and volume factor."""
     common = bell(scenario.rng(COMMON, day), MINUTES)
@@ -130,10 +148,11 @@ def _returns(scenario: Scenario, index: int, day: int) -> tuple[Floats, Floats]:
     returns = VOLATILITY * factor * math.sqrt(0.5) * (common + individual) + drift / MINUTES + pushed
     activity = np.where(pushed != 0.0, NEWS_VOLUME, 1.0)
     if scenario.flash_crash and day == scenario.crash_day:
-        bottom, end = CRASH_AT_MIN + CRASH_MIN, CRASH_AT_MIN + CRASH_MIN + REBOUND_MIN
-        returns[CRASH_AT_MIN:bottom] = CRASH_PER_MIN
+        bottom = math.ceil((CRASH_AT_MIN + CRASH_MIN) / scenario.bar_min) * scenario.bar_min
+        start, end = bottom - CRASH_MIN, bottom + REBOUND_MIN
+        returns[start:bottom] = CRASH_PER_MIN
         returns[bottom:end] = REBOUND_PER_MIN
-        activity[CRASH_AT_MIN:end] = CRASH_VOLUME
+        activity[start:end] = CRASH_VOLUME
     return returns, activity
 
 

@@ -50,10 +50,11 @@ class Text(NamedTuple):
 def stories_of(scenario: Scenario, index: int, day: int) -> list[Story]:
     """Return the day's stories about an instrument, unsorted."""
     rng = scenario.rng(PRESS, index, day, 0)
-    return [_story(rng) for _ in range(scenario.news_per_day)] if day >= 0 else []
+    return [_story(rng, scenario.bar_min) for _ in range(scenario.news_per_day)] if day >= 0 else []
 
 
-def _story(rng: np.random.Generator) -> Story:
+def _story(rng: np.random.Generator, bar_min: int) -> Story:
+    """Draw a story. Its effect begins after the bar in which it appears, however long bars are."""
     at, mood, truth, size, delay, ramp = rng.random(6).tolist()
     tone = 0 if mood < DULL_SHARE else 1 if mood < (1.0 + DULL_SHARE) / 2.0 else -1
     way = 1 if truth < TRUE_SHARE else -1 if truth < TRUE_SHARE + CONTRARY_SHARE else 0
@@ -61,7 +62,7 @@ def _story(rng: np.random.Generator) -> Story:
         minute=int(at * MINUTES),
         tone=tone,
         effect=way * tone * (EFFECT_MIN + EFFECT_RANGE * size),
-        delay_min=DELAY_MIN + int(delay * DELAY_RANGE_MIN),
+        delay_min=DELAY_MIN + bar_min - 1 + int(delay * DELAY_RANGE_MIN),
         ramp_min=RAMP_MIN + int(ramp * RAMP_RANGE_MIN),
     )
 
@@ -97,7 +98,7 @@ def tweets(scenario: Scenario, index: int, day: int) -> pa.Table:
     """Return the day's posts about an instrument, in archive columns."""
     rng = scenario.rng(PRESS, index, day, 2)
     base = base_of(scenario.instruments[index])
-    texts = [_chatter(rng, base) for _ in range(CHATTER_PER_DAY if scenario.news_per_day else 0)]
+    texts = [_chatter(rng, base) for _ in range(min(CHATTER_PER_DAY, scenario.news_per_day))]
     for story in stories_of(scenario, index, day):
         over = story.minute + story.delay_min + story.ramp_min
         if story.effect and over < MINUTES:

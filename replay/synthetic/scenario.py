@@ -29,7 +29,7 @@ class Scenario(NamedTuple):
     news_per_day: int = 8
     """Stories per instrument and day. Most of them move the price minutes later."""
     flash_crash: bool = False
-    """On the middle day, all prices fall by 12 % in 4 minutes and recover within 20."""
+    """On the middle day, all prices fall by 12 % in 4 minutes and recover within 20. A bar closes at the low."""
     fake_news: bool = False
     """After a third of the days, bots flood the tweets about the first instrument with claims that no price
     confirms."""
@@ -37,6 +37,8 @@ class Scenario(NamedTuple):
     """Single minutes are missing, and once a week there is an outage of 90 minutes."""
     ticks: bool = False
     """Generate trades and quotes instead of bars."""
+    bar_min: int = 1
+    """Length of a bar, in minutes. It must divide a day."""
 
     def check(self) -> None:
         """Raise ValueError if the scenario is invalid."""
@@ -46,6 +48,8 @@ class Scenario(NamedTuple):
             raise ValueError(f"the seed must be zero or more, not {self.seed}")
         if not 0 <= self.news_per_day <= MINUTES:
             raise ValueError(f"news_per_day must be 0 to {MINUTES:,}, not {self.news_per_day}")
+        if self.bar_min < 1 or MINUTES % self.bar_min:
+            raise ValueError(f"bar_min must divide a day of {MINUTES:,} minutes, not {self.bar_min}")
         if not self.instruments or len(set(self.instruments)) < len(self.instruments):
             raise ValueError("instruments must have at least one entry, and none twice")
 

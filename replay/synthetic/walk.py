@@ -37,7 +37,7 @@ BLOCK_BARS = 250_000
 
 
 class Bars(NamedTuple):
-    """Consecutive one-minute bars as columns of equal length."""
+    """Consecutive bars as columns of equal length."""
 
     closed_at: Ints
     """Time in ns, UTC: the earliest moment at which the bar can be known."""
@@ -119,12 +119,12 @@ def rows_of(bars: Bars, rows: slice | Mask) -> Bars:
     )
 
 
-def bars_table(bars: Bars, key: str) -> pa.Table:
+def bars_table(bars: Bars, key: str, bar_min: int = 1) -> pa.Table:
     """Return bars as a table in archive columns."""
     n = len(bars.closed_at)
     columns = {
         "key": pa.DictionaryArray.from_arrays(pa.array(np.zeros(n, np.int32)), pa.array([key])),
-        "number": bars.closed_at - NS_PER_MIN,
+        "number": bars.closed_at - bar_min * NS_PER_MIN,
         "occurred_at": bars.closed_at,
         "observed_at": bars.closed_at,
         "open": bars.open,
@@ -132,7 +132,7 @@ def bars_table(bars: Bars, key: str) -> pa.Table:
         "low": bars.low,
         "close": bars.close,
         "volume": bars.volume,
-        "interval_ns": np.full(n, NS_PER_MIN),
+        "interval_ns": np.full(n, bar_min * NS_PER_MIN),
     }
     return pa.table(columns, schema=SCHEMAS["bars"])
 

@@ -17,8 +17,8 @@ from tests.api.serving import Server, serving
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a week of the demo. Tests must not change it."""
     out = tmp_path_factory.mktemp("served") / "demo"
-    command = [sys.executable, "-m", "quorum.cli", "demo", "--days", "7", "--fake-news", "--out", str(out)]
-    subprocess.run(command, check=True, capture_output=True)  # a new process need not compile the rules
+    command = [sys.executable, "-m", "quorum.cli", "demo", "--days=7", "--bar-min=1", "--fake-news", f"--out={out}"]
+    subprocess.run(command, check=True, capture_output=True)
     return out / "run"
 
 

@@ -3,36 +3,46 @@
 from __future__ import annotations
 
 import json
+import shlex
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
-import typer
 from typer.testing import CliRunner, Result
 
 from examples import make_sample
-from quorum.cli.backtest import demo
 from quorum.cli.book.files import load_book
+from quorum.cli.main import app
 from quorum.schemas.errors import QuorumError
 
 EXAMPLES = Path(make_sample.__file__).parent
 
 
 def run(out: Path, *args: str) -> Result:
-    app = typer.Typer()
-    demo.register(app)
-    return CliRunner().invoke(app, ["--out", str(out), *args])
+    return CliRunner().invoke(app, ["demo", "--out", str(out), *args])
 
 
-def test_the_demo_prints_the_path_of_its_report_last(tmp_path: Path) -> None:
-    result = run(tmp_path, "--days", "2", "--fake-news")
+def test_the_commands_that_the_demo_suggests_have_something_to_say(tmp_path: Path) -> None:
+    result = run(tmp_path)
     assert result.exit_code == 0, result.output
-    assert "in your browser: quorum serve " in result.stdout.splitlines()[-1]
-    report = Path(result.stdout.splitlines()[-2])
-    assert report == tmp_path / "run" / "report.html"
-    assert report.read_text("utf-8").startswith("<!")
-    assert "synthetic" in result.stdout
+    assert (tmp_path / "run" / "report.html").read_text("utf-8").startswith("<!")
     assert load_book(tmp_path / "book.yaml").instruments[0].id.endswith("@synthetic")
+    explain, what_if, serve = (shlex.split(line, comments=True)[1:] for line in result.stdout.splitlines()[-3:])
+    assert serve == ["serve", str(tmp_path / "run")]
+    assert CliRunner().invoke(app, what_if).exit_code == 0
+    explained = json.loads(CliRunner().invoke(app, [*explain, "--json"]).stdout)
+    assert explained["luck"]["finding"] != "unknown"
+
+
+def test_the_demo_shows_its_flash_crash_and_fake_news(tmp_path: Path) -> None:
+    def defences(*options: str) -> tuple[int, int]:
+        assert run(tmp_path, "--days", "21", *options).exit_code == 0
+        log = b"".join(path.read_bytes() for path in (tmp_path / "run" / "log").glob("*.jsonl"))
+        return log.count(b'"rule":"flash_move"'), log.count(b'"reason":"no_price_move"')
+
+    (calm_trips, calm_flags), (trips, flags) = defences(), defences("--flash-crash", "--fake-news")
+    assert calm_trips == 0 < trips
+    assert flags > calm_flags + 10
 
 
 def test_the_demo_log_depends_only_on_its_seed(tmp_path: Path) -> None:
@@ -43,7 +53,9 @@ def test_the_demo_log_depends_only_on_its_seed(tmp_path: Path) -> None:
     assert digests[0] == digests[1] != digests[2]
 
 
-@pytest.mark.parametrize(("option", "value"), [("--days", "0"), ("--seed", "-1"), ("--mode", "whim")])
+@pytest.mark.parametrize(
+    ("option", "value"), [("--days", "0"), ("--seed", "-1"), ("--bar-min", "7"), ("--mode", "whim")]
+)
 def test_rejects_a_bad_demo_option_in_one_sentence(option: str, value: str, tmp_path: Path) -> None:
     result = run(tmp_path, option, value)
     assert isinstance(result.exception, QuorumError)

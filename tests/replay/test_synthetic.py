@@ -182,6 +182,7 @@ def test_ticks_match_the_prices_of_the_bars(tmp_path: Path) -> None:
         ({"days": 0}, "days must be 1 to"),
         ({"seed": -1}, "seed"),
         ({"news_per_day": -1}, "news_per_day"),
+        ({"bar_min": 7}, "bar_min"),
         ({"instruments": ()}, "instruments"),
         ({"instruments": (BTC, BTC)}, "none twice"),
     ],
@@ -190,6 +191,17 @@ def test_rejects_an_invalid_scenario(wrong: dict[str, object], reason: str, tmp_
     with pytest.raises(ValueError, match=reason):
         write_archive(tmp_path, Scenario(**wrong))  # type: ignore[arg-type]
     assert not list(tmp_path.iterdir())
+
+
+def test_long_bars_span_their_minutes_and_share_a_file_per_month(tmp_path: Path) -> None:
+    scenario = Scenario(days=40, bar_min=240, news_per_day=2)
+    write_archive(tmp_path, scenario)
+    bars, minutes = rows_of(tmp_path, "bars"), next(daily_bars(scenario, 0))
+    second = bars.slice(1, 1).to_pylist()[0]
+    assert (len(bars), second["number"]) == (40 * 6, day_start_ns(0) + 240 * NS_PER_MIN)
+    assert (second["open"], second["close"]) == (minutes.open[240], minutes.close[479])
+    assert (second["high"], second["low"]) == (minutes.high[240:480].max(), minutes.low[240:480].min())
+    assert len(list(tmp_path.rglob("*.parquet"))) == 2 * 3
 
 
 def test_a_walk_begins_the_same_at_any_length() -> None:

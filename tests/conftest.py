@@ -149,10 +149,10 @@ def new_lake(s3_server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) ->
 
 def s3_client(url: str, **options: Any) -> Any:
     """Return a plain S3 client, for changes and checks that bypass the store."""
-    from boto3.session import Session  # noqa: PLC0415 - as above
+    from quorum.connectors.boto import new_session  # noqa: PLC0415 - as above
 
-    session = Session(KEY_ID, SECRET, region_name="us-east-1")
-    return session.client("s3", endpoint_url=url, **options)
+    keys = {"aws_access_key_id": KEY_ID, "aws_secret_access_key": SECRET}
+    return new_session("us-east-1").client("s3", endpoint_url=url, **keys, **options)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

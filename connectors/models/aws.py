@@ -36,9 +36,10 @@ def client(
     `region` is the book's, empty if it names none. `bearer` is the variable of the service's own API key, and `calls`
     the maximum number of concurrent calls. Raises BookError if the region or the keys are missing.
     """
-    import boto3  # noqa: PLC0415 - slow to import
-    from botocore.config import Config  # noqa: PLC0415
+    from botocore.config import Config  # noqa: PLC0415 - slow to import
     from botocore.exceptions import BotoCoreError  # noqa: PLC0415
+
+    from quorum.connectors.boto import new_session  # noqa: PLC0415
 
     config = Config(
         retries={"total_max_attempts": 1, "mode": "standard"},
@@ -47,7 +48,7 @@ def client(
         max_pool_connections=calls,
     )
     try:
-        session = boto3.Session(region_name=region or None)
+        session = new_session(region or None)
         if session.get_credentials() is None and not os.environ.get(bearer):
             raise BookError("the AWS keys are missing: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile")
         return session.client(service, endpoint_url=endpoint or None, config=config)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self
@@ -28,7 +28,8 @@ _SANDBOX_SETTINGS = (
     "SET lock_configuration = true",
 )
 _WORD = re.compile(r"\w+")
-
+_LISTS_VIEWS = re.compile(r"\b(?:show|tables|information_schema|duckdb_|pg_|pragma|sqlite_)", re.IGNORECASE)
+_UNKNOWN_NAME = "Catalog Error"
 
 ROWS = 4_096
 """Number of rows fetched from a query at a time."""
@@ -61,10 +62,15 @@ class Answer:
 
 
 class Database:
-    """An open database. Use it as a context manager, which closes it."""
+    """An open database. Use it as a context manager, which closes it.
 
-    def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
+    A view is created when a query first needs it: creating all of them takes half a second.
+    """
+
+    def __init__(self, connection: duckdb.DuckDBPyConnection, views: Iterable[tuple[str, str]]) -> None:
         self._connection = connection
+        self._pending = dict(views)
+        """The queries of the views that do not exist yet, by name."""
 
     def __enter__(self) -> Self:
         return self
@@ -82,8 +88,24 @@ class Database:
             raise QueryError(
                 f"{kind} is not allowed: queries are read-only, with SELECT, DESCRIBE, SHOW, SUMMARIZE or EXPLAIN"
             )
-        _run_interruptible(self._connection, self._connection.execute, statements[0])
+        self._create(self._pending if _LISTS_VIEWS.search(query) else _words(query))
+        try:
+            _run_interruptible(self._connection, self._connection.execute, statements[0])
+        except QueryError as error:
+            if not (self._pending and str(error).startswith(_UNKNOWN_NAME)):
+                raise
+            self._create(self._pending)  # DuckDB suggests the nearest name among the views that exist
+            return self.run(query)
         return Answer(self._connection)
+
+    def _create(self, names: Iterable[str]) -> None:
+        for name in sorted(self._pending.keys() & names):
+            statement = f'CREATE VIEW "{name}" AS {self._pending.pop(name)}'
+            _run_interruptible(self._connection, self._connection.execute, statement)
+
+
+def _words(query: str) -> set[str]:
+    return set(_WORD.findall(query.lower()))
 
 
 def _run_interruptible(connection: duckdb.DuckDBPyConnection, call: Callable[..., Any], *args: object) -> Any:  # noqa: ANN401
@@ -101,7 +123,7 @@ def _run_interruptible(connection: duckdb.DuckDBPyConnection, call: Callable[...
 
 def lake_database(store: Store, query: str) -> Database:
     """Return a database with the views of a lake. Files are listed only for views that `query` mentions."""
-    words = {word.lower() for word in _WORD.findall(query)}
+    words = _words(query)
     kinds = {
         kind_of(event, topic) for event, topics in TOPICS_OF.items() if view_name(event) in words for topic in topics
     }
@@ -113,9 +135,7 @@ def lake_database(store: Store, query: str) -> Database:
         database.register(
             f"{FILES}{sql_name(table.name)}", dataset(store, table) if is_mentioned else empty_dataset(table)
         )
-    for name, view in lake_views():
-        database.execute(f'CREATE VIEW "{name}" AS {view}')
-    return _sandboxed(database, [])
+    return Database(_sandboxed(database, []), lake_views())
 
 
 def run_database(root: Path) -> Database:
@@ -125,12 +145,8 @@ def run_database(root: Path) -> Database:
     paths = {path.stem: path for path in sorted((root / "log").glob("*.jsonl")) if path.stem in known}
     if not paths:
         raise ArchiveError(f"{root}: contains no run log; `quorum replay` writes one, except with --log none")
-    database = _connect()
-    # Creating a view opens its file, so this must happen before external access is disabled.
     logs = {topic: _lines(path) for topic, path in paths.items() if path.stat().st_size}
-    for name, view in run_views(logs):
-        database.execute(f'CREATE VIEW "{name}" AS {view}')
-    return _sandboxed(database, list(paths.values()))
+    return Database(_sandboxed(_connect(), list(paths.values())), run_views(logs))
 
 
 def sentence(error: Exception) -> str:
@@ -145,13 +161,13 @@ def _connect() -> duckdb.DuckDBPyConnection:
     return database
 
 
-def _sandboxed(database: duckdb.DuckDBPyConnection, readable: list[Path]) -> Database:
+def _sandboxed(database: duckdb.DuckDBPyConnection, readable: list[Path]) -> duckdb.DuckDBPyConnection:
     if readable:
         listed = ", ".join(_quoted(str(path)) for path in readable)
         database.execute(f"SET allowed_paths = [{listed}]")
     for setting in _SANDBOX_SETTINGS:
         database.execute(setting)
-    return Database(database)
+    return database
 
 
 def _lines(path: Path) -> str:

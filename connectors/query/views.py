@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from functools import cache
 from typing import Any, cast
 
 import msgspec
@@ -84,6 +85,7 @@ def _with_json(name: str) -> str:
     return f"(SELECT * REPLACE (event::JSON AS event) FROM {FILES}{sql_name(name)})"
 
 
+@cache
 def _envelope() -> str:
     fields = {field.name: field for field in _fields(Event)}
     return ", ".join(f"{_value(fields[name])} AS {name}" for name in ENVELOPE)
@@ -113,6 +115,7 @@ def _native(event: type[Event], kind: str) -> str:
     return f"SELECT {', '.join([*envelope, *columns, PLACE])} FROM {FILES}{kind}"
 
 
+@cache
 def _fields(record: type[msgspec.Struct]) -> tuple[inspect.Field, ...]:
     return cast("inspect.StructType", inspect.type_info(record)).fields
 

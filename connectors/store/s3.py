@@ -22,9 +22,9 @@ from botocore import exceptions as failures
 from botocore.config import Config
 from botocore.response import URLLib3ProtocolError, URLLib3ReadTimeoutError
 
+from quorum.connectors.boto import new_session
 from quorum.connectors.store.policy import Policy, load_policy
 from quorum.connectors.store.protocol import S3_PREFIX, Level, Listed, Names, checked
-from quorum.connectors.store.session import new_session
 from quorum.schemas.errors import StoreError
 
 ATTEMPTS = 6

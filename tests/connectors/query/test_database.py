@@ -152,6 +152,18 @@ def test_an_invalid_query_is_explained_in_one_line(lake: FolderStore, query: str
     assert "\n" not in str(refusal.value)
 
 
+@pytest.mark.parametrize(
+    "query", ["SHOW TABLES", "SELECT table_name FROM information_schema.views WHERE table_name <> 'ticks'"]
+)
+def test_the_catalog_lists_views_that_the_query_does_not_name(lake: FolderStore, query: str) -> None:
+    assert ("order_filled",) in asked(lake, query)
+
+
+def test_a_misspelled_view_gets_the_nearest_of_all_names() -> None:
+    with pytest.raises(QueryError, match='"order_filled"'):
+        ran(SESSION, "SELECT * FROM fills, order_filed")
+
+
 def test_a_damaged_file_is_named_in_the_error(tmp_path: Path) -> None:
     store = write_lake(tmp_path, EVENTS)
     path = next(tmp_path.rglob("trades-*.parquet"))

@@ -27,12 +27,19 @@ OF_THE_JOURNAL: tuple[type[Event], ...] = (ClockTicked, BacklogFound)
 
 
 @pytest.fixture(scope="module")
-def lake(tmp_path_factory: pytest.TempPathFactory) -> FolderStore:
+def store(tmp_path_factory: pytest.TempPathFactory) -> FolderStore:
     """A lake with two events of every type."""
     others = [kind for kind in EVENT_TYPES if kind not in OF_THE_JOURNAL]
     events = [make(kind) for kind in others for make in (full, sparse)]
     entries = [make(kind) for kind in OF_THE_JOURNAL for make in (full, sparse)]
     return write_lake(tmp_path_factory.mktemp("lake"), events, {"btc-demo": entries})
+
+
+@pytest.fixture(scope="module")
+def lake(store: FolderStore) -> Iterator[Database]:
+    """The views of all events of that lake."""
+    with lake_database(store, " ".join(map(view_name, EVENT_TYPES))) as database:
+        yield database
 
 
 @pytest.fixture(scope="module")
@@ -92,13 +99,12 @@ def assert_same(found: list[dict[str, Any]], events: list[Event]) -> None:
 
 
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=lambda kind: kind.__name__)
-def test_a_view_of_a_lake_returns_events_unchanged(lake: FolderStore, kind: type[Event]) -> None:
+def test_a_view_of_a_lake_returns_events_unchanged(lake: Database, kind: type[Event]) -> None:
     query = f"SELECT * FROM {view_name(kind)}"
     events: list[Event] = [full(kind), sparse(kind)]
     if kind in OF_THE_JOURNAL:
         events = [msgspec.structs.replace(event, book="btc-demo") for event in events]
-    with lake_database(lake, query) as database:
-        assert_same(list(rows(database, query)), events)
+    assert_same(list(rows(lake, query)), events)
 
 
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=lambda kind: kind.__name__)
@@ -110,10 +116,10 @@ def test_a_view_of_a_run_returns_events_unchanged(run: Database, kind: type[Even
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_every_table_of_a_lake_has_a_view_with_its_records(lake: FolderStore, table: Any) -> None:
+def test_every_table_of_a_lake_has_a_view_with_its_records(store: FolderStore, table: Any) -> None:
     name = "ticks" if table.kind in ("trades", "quotes") else sql_name(table.name)
     query = f"SELECT count(*) AS n FROM {name}"
-    with lake_database(lake, query) as database:
+    with lake_database(store, query) as database:
         (found,) = rows(database, query)
     wanted = 0 if table.name.startswith("processed") else 1 if table.name == "journal-records" else 2
     assert found["n"] >= wanted

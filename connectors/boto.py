@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from email.utils import parsedate_to_datetime
+from functools import cache
 from pathlib import Path
 
 import msgspec
@@ -19,13 +20,13 @@ _TIMES: dict[str, Callable[[str], datetime]] = {"Z": datetime.fromisoformat, "T"
 """Time parsers by the text's last letter: ISO 8601 as in listings, and the format of HTTP headers."""
 
 
-def new_session() -> Session:
+def new_session(region: str | None = None) -> Session:
     """Return a session that behaves like boto3's default one, and creates its first client in half the time."""
     session = get_session()
     session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=parse_time)
     paths = session.get_component("data_loader").search_paths
     session.register_component("data_loader", _Loader(paths, _FileLoader(), include_default_search_paths=False))
-    return Session(botocore_session=session)
+    return Session(botocore_session=session, region_name=region)
 
 
 def parse_time(text: object) -> datetime:
@@ -45,8 +46,10 @@ class _Loader(Loader):  # type: ignore[misc]  # botocore has no types
 
 
 class _FileLoader(JSONFileLoader):  # type: ignore[misc]  # as above
-    def load_file(self, file_path: str) -> object:
-        """Return the JSON at a path without suffix, or None if there is none."""
+    @staticmethod
+    @cache
+    def load_file(file_path: str) -> object:
+        """Return the JSON at a path without suffix, or None if there is none. All sessions share the result."""
         plain, packed = Path(f"{file_path}.json"), Path(f"{file_path}.json.gz")
         if plain.is_file():
             return msgspec.json.decode(plain.read_bytes())

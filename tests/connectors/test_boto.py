@@ -6,11 +6,12 @@ import pytest
 from botocore.loaders import Loader
 from botocore.utils import parse_timestamp
 
-from quorum.connectors.store.session import new_session, parse_time
+from quorum.connectors.boto import _FileLoader, new_session, parse_time
 
 
 @pytest.mark.parametrize(("service", "kind"), [("s3", "service-2"), ("s3", "paginators-1"), ("sts", "service-2")])
 def test_descriptions_of_services_are_loaded_as_botocore_loads_them(service: str, kind: str) -> None:
+    _FileLoader.load_file.cache_clear()  # clients adjust the descriptions that they share
     loader = new_session()._session.get_component("data_loader")
     assert loader.load_service_model(service, kind) == Loader().load_service_model(service, kind)
 

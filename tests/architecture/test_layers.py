@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import sys
 import tomllib
-from collections import Counter
 from collections.abc import Sequence
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from importlib.metadata import packages_distributions
 
@@ -31,7 +31,6 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
 }
 """The layers: for each package, the other packages of the project that it may import."""
 
-MOST_FILES = 18
 UNSHIPPED = frozenset({"tests", "benchmarks", "examples"})
 
 
@@ -55,6 +54,7 @@ def undeclared_imports(source: Source, declared: frozenset[str]) -> list[str]:
     ]
 
 
+@cache
 def declared_modules() -> frozenset[str]:
     """Return the import names of all dependencies. Extras may not be installed, so their own names are included."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
@@ -91,6 +91,8 @@ def test_every_third_party_import_is_declared() -> None:
         ("schemas/x.py", "from quorum.agents.core import Agent"),
         ("agents/x.py", "def f():\n    from quorum.replay.archive import merge"),
         ("agents/x.py", "import quorum.connectors.models as m"),
+        ("agents/x.py", "try: pass\nexcept E:\n    match x:\n        case 1: import quorum.cli"),
+        ("agents/x.py", "try: pass\nfinally:\n    if x: pass\n    else: import quorum.cli"),
         ("connectors/x.py", "from quorum.agents import pipeline"),
         ("replay/x.py", "from quorum import streams"),
         ("replay/x.py", "from quorum.cli import main"),
@@ -156,12 +158,6 @@ def dependencies(found: Sequence[Source]) -> dict[str, set[str]]:
         }
         for module, source in modules.items()
     }
-
-
-@pytest.mark.parametrize("package", MAY_IMPORT)
-def test_no_folder_has_too_many_files(package: str) -> None:
-    count = Counter(source.path.rpartition("/")[0] for source in sources(package))
-    assert {folder: files for folder, files in count.items() if files > MOST_FILES} == {}
 
 
 @pytest.mark.parametrize("folder", [*MAY_IMPORT, *sorted(UNSHIPPED), "deploy"])

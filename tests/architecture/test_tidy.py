@@ -18,11 +18,13 @@ REGISTRY = re.compile(
     re.MULTILINE,
 )
 WORKPLACE = re.compile(r"(?<![\w.~-])/(?:work|root)/")
+HINTS = ("http", "pypi", "pythonhosted", "npmjs", "index-url", "find-links", "work/", "root/")
+"""Every match of these two patterns contains one of them. The patterns are too slow for all files."""
 
 
 def length_violations(source: Source) -> list[str]:
     found = []
-    for node in ast.walk(source.tree):
+    for node in source.statements:
         if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
             lines = (node.end_lineno or node.lineno) - node.lineno + 1
             if lines > FUNCTION_LINES:
@@ -34,6 +36,7 @@ def address_violations(name: str, text: str) -> list[str]:
     return [
         f"{name}:{text.count(chr(10), 0, match.start()) + 1}: names {match.group().strip()}"
         for pattern in (REGISTRY, WORKPLACE)
+        if any(hint in text for hint in HINTS)
         for match in pattern.finditer(text)
     ]
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import ast
+import gc
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,15 @@ class Source:
     path: str
     text: str
     tree: ast.Module
+
+    @cached_property
+    def statements(self) -> list[ast.AST]:
+        """The statements at every depth, which are a tenth of the nodes that `ast.walk` visits."""
+        found: list[ast.AST] = [self.tree]
+        for node in found:
+            for block in ("body", "handlers", "orelse", "finalbody", "cases"):
+                found += getattr(node, block, ())
+        return found
 
 
 def parse(text: str, path: str = "planted.py") -> Source:
@@ -37,14 +47,19 @@ def packages() -> list[str]:
 def sources(folder: str) -> tuple[Source, ...]:
     """Parse every Python file below a folder of the project's root, sorted by path."""
     paths = sorted((ROOT / folder).rglob("*.py"))
-    return tuple(parse(path.read_text("utf-8"), str(path.relative_to(ROOT))) for path in paths)
+    gc.disable()  # searching the growing trees for garbage would take longer than parsing them
+    try:
+        return tuple(parse(path.read_text("utf-8"), str(path.relative_to(ROOT))) for path in paths)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def imports(source: Source) -> Iterator[tuple[int, str]]:
     """Yield the line and dotted name of every import in a source; `from a import b` gives `a.b`."""
     folder = source.path.split("/")[:-1]
     package = ["quorum", *folder] if folder and folder[0] in packages() else folder
-    for node in ast.walk(source.tree):
+    for node in source.statements:
         if isinstance(node, ast.Import):
             for name in node.names:
                 yield node.lineno, name.name

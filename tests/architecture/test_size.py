@@ -1,0 +1,41 @@
+"""Each top-level folder has a budget of lines, so that the project grows only by a decision."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.architecture.tree import ROOT, packages
+
+BUDGETS = {
+    "agents": 19_600,
+    "api": 4_300,
+    "benchmarks": 11_700,
+    "cli": 10_900,
+    "connectors": 23_300,
+    "deploy": 830,
+    "examples": 720,
+    "experiments": 5_600,
+    "learning": 2_120,
+    "quorum": 420,
+    "replay": 19_000,
+    "research": 890,
+    "schemas": 6_100,
+    "strategies": 2_170,
+    "streams": 16_100,
+    "tests": 82_800,
+}
+"""Maximum number of lines in a folder's Python files, with comments and blank lines."""
+
+
+def test_every_package_has_a_budget() -> None:
+    assert BUDGETS.keys() >= set(packages())
+
+
+@pytest.mark.parametrize(("folder", "budget"), BUDGETS.items(), ids=BUDGETS)
+def test_a_folder_stays_within_its_budget(folder: str, budget: int) -> None:
+    lines = sum(path.read_bytes().count(b"\n") for path in (ROOT / folder).rglob("*.py"))
+    assert 0 < lines <= budget, (
+        f"{folder}/ has {lines:,} lines of Python and a budget of {budget:,}. Delete what your change made unused, or"
+        " merge what it repeats. If the folder has to grow, raise its number in tests/architecture/test_size.py and say"
+        " why in the commit message."
+    )

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from quorum.replay.settings import Reached
     from quorum.schemas.book.book import Book
 
-INCOMPLETE = 1
+INCOMPLETE, INTERRUPTED = 1, 130
 
 
 def exit_if_unanswered(asked: Asked) -> None:

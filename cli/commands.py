@@ -113,7 +113,20 @@ def _load(name: str) -> Command:
         parent.add_typer(target, name=name, no_args_is_help=True)
     else:
         parent.command(name)(target)
-    return typer.main.get_group(parent).commands[name]
+    command = typer.main.get_group(parent).commands[name]
+    _tidy_help(command)
+    return command
+
+
+def _tidy_help(command: Command) -> None:
+    """Keep each example on one line, so that it can be copied, and each summary whole in its group's list."""
+    paragraphs = (command.help or "").split("\n\n")
+    command.short_help = " ".join(paragraphs[0].split())
+    command.help = "\n\n".join(
+        f"\b\n{' '.join(each.split())}" if each.startswith("Example: ") else each for each in paragraphs
+    )
+    for each in command.commands.values() if isinstance(command, TyperGroup) else ():
+        _tidy_help(each)
 
 
 def _check_names(root: Root, ctx: Context, args: list[str]) -> None:
@@ -128,16 +141,16 @@ def _check_names(root: Root, ctx: Context, args: list[str]) -> None:
         if advice := GUESSES.get(typed := " ".join(args[:length])):
             raise QuorumError(f"`{typed}` is not a command; {advice}")
     if command is None:
-        raise QuorumError(f"`{' '.join(args[:depth])}` is not a command; {_nearest(root, group, ctx, args[:depth])}")
+        raise QuorumError(f"`{' '.join(args[:depth])}` is not a command; {_nearest(group, ctx, args[:depth])}")
 
 
-def _nearest(root: Root, group: TyperGroup, ctx: Context, words: list[str]) -> str:
+def _nearest(group: TyperGroup, ctx: Context, words: list[str]) -> str:
     """Return advice on a path whose last word is not in `group`: the closest name there, or that name elsewhere."""
     *parents, word = words
     names = group.list_commands(ctx)
     guessed = {each.split()[-1]: advice for each, advice in GUESSES.items() if each.split()[:-1] == parents}
     aliases = () if parents else ALIASES
-    elsewhere = [f"`quorum {' '.join(path)}`" for path, _ in walk(root, ctx) if path[-1] == word]
+    elsewhere = [f"`quorum {' '.join(path)}`" for path in all_commands() if path[-1] == word]
     if elsewhere:
         return f"did you mean {' or '.join(elsewhere)}?"
     for close in get_close_matches(word, [*names, *aliases, *guessed], n=1, cutoff=_TYPO_LIKENESS):
@@ -145,11 +158,14 @@ def _nearest(root: Root, group: TyperGroup, ctx: Context, words: list[str]) -> s
     return f"choose from {', '.join(names)}" if parents else "`quorum --help` lists the commands"
 
 
-def walk(group: TyperGroup, ctx: Context) -> Iterator[tuple[tuple[str, ...], Command]]:
-    """Yield every command below a group with its path, in the order of the help. Imports all their modules."""
-    for name in group.list_commands(ctx):
-        command = group.get_command(ctx, name)
-        if isinstance(command, TyperGroup):
-            yield from (((name, *path), each) for path, each in walk(command, ctx))
-        elif command is not None:
-            yield (name,), command
+def all_commands() -> dict[tuple[str, ...], Command]:
+    """Return every command that is not a group by its path, in the order of the help. Imports all their modules."""
+    return {path: leaf for name in COMMANDS for path, leaf in _leaves((name,), _load(name))}
+
+
+def _leaves(path: tuple[str, ...], command: Command) -> Iterator[tuple[tuple[str, ...], Command]]:
+    if isinstance(command, TyperGroup):
+        for name, each in command.commands.items():
+            yield from _leaves((*path, name), each)
+    else:
+        yield path, command

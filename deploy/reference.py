@@ -1,15 +1,22 @@
 """Rewrites the generated part of the docs: the reference pages and the JSON Schemas.
 
-Run `python deploy/reference.py` after changing an event or a setting. A test fails while a file is out of date.
+Run `python deploy/reference.py` after changing a command, an event or a setting. A test fails while a file is stale.
 """
 
 from __future__ import annotations
 
 import json
+import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import groupby
 from pathlib import Path
+from typing import Any
 
+from typer._click import Command, Parameter
+from typer.core import TyperOption
+
+from quorum.cli.commands import PANELS, all_commands
 from quorum.cli.output import json_text
 from quorum.connectors.files.docstrings import event_docs, setting_docs
 from quorum.schemas import fields
@@ -31,6 +38,7 @@ def documents() -> dict[str, str]:
     book = book_schema(setting_docs())
     return {
         "book.schema.json": json_text(book),
+        "commands.md": _text(_commands_page()),
         "events.md": _text(_events_page(events)),
         "settings.md": _text(_settings_page(book)),
         **{f"schemas/{name}.json": json_text(schema) for name, schema in events.items()},
@@ -69,6 +77,84 @@ def _literal(value: object) -> str:
 
 def _bound(value: float) -> str:
     return f"{value:,.0f}" if 1 <= abs(value) < 1e10 else f"{value:g}".replace("e+", "e")  # noqa: PLR2004
+
+
+# Commands
+
+COMMANDS = f"""\
+# Commands
+
+{GENERATED.format("cli/")}
+
+`quorum COMMAND --help` has the details of subcommands and more examples, and `quorum --install-completion` lets your
+shell complete commands and options. An option that does not apply to the way you call a command is refused."""
+EXIT_CODES = """\
+An error is one sentence on standard error. A run that fails or is interrupted leaves a readable log.
+
+- `0`: done.
+- `1`: a check failed; for example, an audit found a difference or an event is invalid.
+- `2`: bad input, a file that cannot be read or written, or a missing verdict if the book says `fail`.
+- `3`: Kafka does not answer, or rejects a record.
+- `4`: an agent failed, so the book stopped. `alerts.jsonl` names the event, and an audit fails at the same one.
+- `5`, `6`, `7`: a command to a live book is [not yet in full effect](operations.md#commands).
+- `8`: another executor has taken over the account. Do not restart this one.
+- `70`: a part of the process crashed or hung. The log has the traceback.
+- `130`: interrupted by Ctrl-C. The result is marked as partial."""
+SHARED_BY = 3
+"""An option that this many commands have, with the same help, is described once."""
+
+
+def _commands_page() -> Iterator[str]:
+    commands = all_commands()
+    uses = Counter(_parameter(each) for command in commands.values() for each in command.params if _is_option(each))
+    by_name = {line.split()[1]: line for line, count in reversed(uses.most_common()) if count >= SHARED_BY}
+    shared = sorted(by_name.values())
+    yield from (COMMANDS, "## Shared options", "\n".join(shared), "## Exit codes", EXIT_CODES)
+    for title, panel in PANELS.items():
+        yield f"## {title}"
+        for path, command in commands.items():
+            if path[0] in panel:
+                yield from _command(path, command, shared)
+
+
+def _command(path: tuple[str, ...], command: Command, shared: list[str]) -> Iterator[str]:
+    """Yield a command's heading, description, parameters and first example. A subcommand gets only its summary."""
+    paragraphs = [" ".join(each.split()) for each in (command.help or "").split("\n\n") if "\b" not in each]
+    yield f"### `{' '.join(path)}`"
+    yield from map(_prose, paragraphs if len(path) == 1 else paragraphs[:1])
+    lines = [line for each in command.params if (line := _parameter(each)) not in shared]
+    names = [f"`{each.opts[0]}`" for each in command.params if _parameter(each) in shared]
+    yield "\n".join(lines + [f"- Shared: {', '.join(names)}"] * bool(names))
+    if example := re.search(r"(?m)^(?:Example: | +)(.*quorum (?:.*\\\n)*.*)", command.help or ""):
+        yield f"Example: `{' '.join(example[1].split())}`".replace(" \\ ", " ")
+
+
+def _is_option(parameter: Parameter) -> bool:
+    return isinstance(parameter, TyperOption)
+
+
+def _parameter(parameter: Any) -> str:  # noqa: ANN401 - typer's options and arguments share no public class
+    """Return a list item with an option's or argument's name, help and default."""
+    if _is_option(parameter):
+        value = "" if parameter.is_flag else parameter.display_type_rich(ctx=None)
+        value = value.strip("<>") if "|" in value or parameter.metavar else ""
+        name = f"{'/'.join([*parameter.opts, *parameter.secondary_opts])}{value and f'={value}'}"
+    else:
+        name = parameter.metavar or parameter.name.upper()
+    default = parameter.default if parameter.default not in (None, "", False) else None
+    note = " Required." if _is_option(parameter) and parameter.required else ""
+    if default is not None and not getattr(parameter, "is_flag", False):
+        note = f" Default: `{default.as_posix() if isinstance(default, Path) else default}`."
+    return f"- `{name}`: {_prose(parameter.help or '')}{note}"
+
+
+def _prose(text: str) -> str:
+    """Return help as Markdown: options become code, and the pages of the docs become links."""
+    parts = text.split("`")
+    for n in range(0, len(parts), 2):
+        plain = re.sub(r"--[a-z][a-z-]*|QUORUM_[A-Z_]*\*?", r"`\g<0>`", parts[n])
+        parts[n] = re.sub(r"docs/([\w/-]+\.md)", r"[\1](\1)", plain)
+    return "`".join(parts)
 
 
 # Events

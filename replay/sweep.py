@@ -10,7 +10,6 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
-from copy import deepcopy
 from itertools import accumulate, product
 from pathlib import Path
 from typing import Any
@@ -46,7 +45,7 @@ from quorum.replay.settings import Progress, Reached
 from quorum.replay.trials import Trial, trial_of
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
@@ -139,23 +138,6 @@ def settings_of(varied: Mapping[str, Sequence[Scalar]]) -> list[Setting]:
     if count > MAX_SETTINGS:
         raise BookError(f"{count:,} combinations exceed the limit of {MAX_SETTINGS:,}; use fewer values")
     return [dict(zip(varied, values, strict=True)) for values in product(*varied.values())]
-
-
-def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str, Any]:
-    """Return a copy of a book's parsed file with new values. Raises BookError if a path leads nowhere."""
-    changed = deepcopy(data)
-    for place, value in setting.items():
-        *sections, name = place.split(".", 2 if place.startswith("strategy.with.") else -1)
-        section: Any = changed
-        try:
-            for step in sections:
-                if isinstance(section, dict) and section.get(step) is None:
-                    section[step] = {}
-                section = section[int(step) if isinstance(section, list) else step]
-            section[int(name) if isinstance(section, list) else name] = value
-        except (AttributeError, IndexError, TypeError, ValueError):
-            raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None
-    return changed
 
 
 def book_with(data: dict[str, Any], setting: Setting, build: Build = parse_book) -> Book:

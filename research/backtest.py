@@ -13,7 +13,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.cli.backtest.replay import run_with_progress
+from quorum.cli.backtest.progress import run_with_progress
 from quorum.cli.backtest.sweep import TABLE, run_sweep
 from quorum.cli.book.files import archive_of, build_book
 from quorum.cli.span import parse_span

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from quorum.cli.book.files import read_settings
-from quorum.replay.sweep import with_values
+from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 
 Location = str | PathLike[str]

@@ -9,10 +9,10 @@ from quorum.cli.book.files import build_book
 from quorum.experiments.gym.env import Task, TradingEnv, TradingVectorEnv
 from quorum.experiments.gym.episode import POLICY
 from quorum.experiments.gym.market import Market
-from quorum.replay.sweep import with_values
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.strategies.model.predictor import LATENCY_NS
 

@@ -39,7 +39,8 @@ def demo(
 
     Example: quorum demo --days 7 --bar-min 1
     """
-    from quorum.cli.backtest.replay import INTERRUPTED, run_replay
+    from quorum.cli.asking import INTERRUPTED
+    from quorum.cli.backtest.replay import run_replay
     from quorum.replay.collector import gc_paused
 
     with gc_paused():

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from quorum.cli.asking import INCOMPLETE, asking_progress, stopped_by_interrupt
-from quorum.cli.backtest.sweep import INTERRUPTED, SHOWN
+from quorum.cli.asking import INCOMPLETE, INTERRUPTED, asking_progress, stopped_by_interrupt
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -24,6 +23,7 @@ if TYPE_CHECKING:
     from quorum.replay.pool import Pool
     from quorum.replay.settings import Reached
 
+SHOWN = 10
 MAX_ROWS = 200_000
 """All outcomes are in memory, about 40 kB for a year."""
 

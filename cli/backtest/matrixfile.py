@@ -9,8 +9,8 @@ from typing import get_args
 
 import msgspec
 
-from quorum.cli.backtest.sweep import check_not_varied, parse_vary
 from quorum.cli.book.files import archive_of, build_book, read_settings
+from quorum.cli.book.overrides import check_not_varied, parse_vary
 from quorum.cli.span import parse_span
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.connectors.store.protocol import place_of

@@ -5,15 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from rich.progress import BarColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
 from rich.table import Table
 
+from quorum.cli.asking import asking_progress, stopped_by_interrupt
 from quorum.cli.console import Bar, Console
 from quorum.replay.log import NOT_AUDITABLE
 from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.settings import Progress as Reached
 from quorum.schemas.base import NS_PER_S
+
+if TYPE_CHECKING:
+    from quorum.replay.run import Run
 
 SHOWN = (
     ("total_return_pct", "total return %"),
@@ -23,6 +28,12 @@ SHOWN = (
     ("max_drawdown_pct", "max drawdown %"),
 )
 """Metrics that the table compares with buy and hold, and their labels."""
+
+
+def run_with_progress(run: Run) -> Summary | Unlogged:
+    """Run a replay with its progress bars. Ctrl-C ends it with a partial result."""
+    with stopped_by_interrupt(run.stop), replay_progress() as on_progress, asking_progress() as on_asked:
+        return run.run(on_progress, on_asked)
 
 
 @contextmanager

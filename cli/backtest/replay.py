@@ -8,17 +8,16 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.asking import INTERRUPTED
 from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
 from quorum.cli.span import parse_span
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
     from quorum.replay.report.results import Summary, Unlogged
-    from quorum.replay.run import Run
     from quorum.replay.settings import Settings
     from quorum.schemas.book.book import Book
 
-INTERRUPTED = 130
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine")
 _LOG = typer.Option(
     help="decisions: omit questions and answers; none: no log, no report. Only full logs can be audited."
@@ -148,16 +147,8 @@ def run_replay(book: Book, settings: Settings, as_json: bool = False) -> bool:
         return _run_and_print(book, settings, as_json)
 
 
-def run_with_progress(run: Run) -> Summary | Unlogged:
-    """Run a replay with its progress bars. Ctrl-C ends it with a partial result."""
-    from quorum.cli.asking import asking_progress, stopped_by_interrupt
-    from quorum.cli.backtest.progress import replay_progress
-
-    with stopped_by_interrupt(run.stop), replay_progress() as on_progress, asking_progress() as on_asked:
-        return run.run(on_progress, on_asked)
-
-
 def _run_and_print(book: Book, settings: Settings, as_json: bool) -> bool:
+    from quorum.cli.backtest.progress import run_with_progress
     from quorum.replay.run import Run
 
     run = Run(book, settings)

@@ -5,25 +5,23 @@ from __future__ import annotations
 import sys
 import threading
 from contextlib import closing, suppress
-from decimal import Decimal, InvalidOperation
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from quorum.cli.book.overrides import assignments, parse_scalar
+from quorum.cli.asking import INTERRUPTED
+from quorum.cli.book.overrides import check_not_varied, parse_vary
 from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Sequence
 
     from quorum.experiments.luck.verdict import Verdict
-    from quorum.replay.sweep import Build, Outcome, Scalar, Setting, Sources
+    from quorum.replay.sweep import Build, Outcome, Setting, Sources
 
-INTERRUPTED = 130
-MAX_VALUES = 100_000
 SHOWN = 10
 TABLE, PAGE = "sweep.csv", "sweep.html"
 COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")
@@ -108,12 +106,6 @@ def _is_matrix(file: Path) -> bool:
     return isinstance(data, dict) and "books" in data
 
 
-def check_not_varied(overrides: Sequence[str] | None, varied: Iterable[str]) -> None:
-    """Raise BookError if `--set` names a setting that the sweep varies, because its value would never be used."""
-    if both := sorted(assignments(overrides or ()).keys() & set(varied)):
-        raise BookError(f"--set {both[0]} would have no effect, because the sweep varies that setting; omit it")
-
-
 def run_sweep(
     data: dict[str, Any], path: Path, settings: Sequence[Setting], sources: Sources, folder: Path, workers: int
 ) -> tuple[list[Outcome], Verdict]:
@@ -163,24 +155,6 @@ def _ask(data: dict[str, Any], settings: Sequence[Setting], sources: Sources, bu
     stopping = threading.Event()
     with stopped_by_interrupt(stopping.set), replay_progress() as on_progress, asking_progress() as on_asked:
         ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
-
-
-def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
-    """Parse `PATH=FROM:TO:STEP`, both ends inclusive, or `PATH=A,B,C`. Raises BookError on anything else."""
-    place, equals, values = text.partition("=")
-    if not equals or not place or not values:
-        raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
-    parts = values.split(":")
-    if len(parts) == 1:
-        return place, [parse_scalar(value.strip()) for value in values.split(",")]
-    try:
-        first, last, step = map(Decimal, parts)
-        count = int((last - first) / step) + 1
-    except (InvalidOperation, ValueError, ZeroDivisionError, OverflowError):
-        raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
-    if not 1 <= count <= MAX_VALUES:
-        raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
-    return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
 
 
 def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:

@@ -9,8 +9,9 @@ from tempfile import TemporaryDirectory
 import typer
 from msgspec.structs import replace
 
+from quorum.cli.asking import INTERRUPTED
 from quorum.cli.backtest.compare import print_comparison
-from quorum.cli.backtest.replay import INTERRUPTED, run_with_progress
+from quorum.cli.backtest.progress import run_with_progress
 from quorum.cli.book.overrides import assignments
 from quorum.cli.output import print_json
 from quorum.connectors.files.code import read_code

@@ -46,7 +46,8 @@ def answer(
 
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
-    from quorum.cli.backtest.replay import INTERRUPTED, run_with_progress
+    from quorum.cli.asking import INTERRUPTED
+    from quorum.cli.backtest.progress import run_with_progress
     from quorum.cli.book.files import archive_of, load_book
     from quorum.replay.run import Run
     from quorum.replay.settings import Settings

@@ -9,7 +9,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
-from quorum.cli.book.overrides import assignments, overridden
+from quorum.cli.book.overrides import assignments, overridden, setting_paths
 from quorum.cli.book.promptfile import prompt_of
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
@@ -18,7 +18,7 @@ from quorum.connectors.files.weights import read_weights
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 
@@ -70,11 +70,7 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[st
     if not isinstance(data, dict):
         raise BookError(f"{path}: contains no book settings; `quorum new BOOK.yaml` creates a book")
     data = data if _is_stored(path) else overridden(data, path)
-    if not overrides:
-        return data
-    from quorum.replay.sweep import with_values
-
-    return with_values(data, assignments(overrides))
+    return with_values(data, assignments(overrides)) if overrides else data
 
 
 def _is_stored(path: Path) -> bool:
@@ -158,7 +154,8 @@ def _explained(refusal: str) -> str:
     inner = _inside(Book, place)
     if unknown := re.search(r"unknown field `([^.`]+)`", refusal):
         known = [name for kind in inner if isinstance(kind, type) for name in getattr(kind, "__struct_fields__", ())]
-        close = get_close_matches(unknown[1], known, n=1)
+        elsewhere = [path for path in setting_paths() if path.endswith(f".{unknown[1]}")]
+        close = elsewhere if len(elsewhere) == 1 else get_close_matches(unknown[1], known, n=1)
         name = f"{place}.{unknown[1]}" if place else unknown[1]
         return f"{name} is not a setting" + (f"; did you mean {close[0]}?" if close else "")
     if missing := re.search(r"missing required field `(.+?)`", refusal):

@@ -1,11 +1,15 @@
-"""Overrides the settings of a BOOK.yaml from the environment: `QUORUM_RISK_ORDER_PCT=5` sets `risk.order_pct`."""
+"""Changes a book's settings from outside its file: by `--set`, by `--vary`, and from the environment.
+
+The variable `QUORUM_RISK_ORDER_PCT=5` sets `risk.order_pct`.
+"""
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal, InvalidOperation
 from difflib import get_close_matches
 from pathlib import Path
 from types import NoneType
@@ -16,6 +20,7 @@ from quorum.schemas.errors import BookError
 if TYPE_CHECKING:
     from quorum.replay.sweep import Scalar
 
+MAX_VALUES = 100_000
 PREFIX = "QUORUM_"
 SHORT_NAMES = {
     "CONFIDENCE_THRESHOLD": "risk.confidence_threshold",
@@ -34,7 +39,7 @@ def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
     variables = _variables(os.environ)
     if not variables:
         return data
-    from quorum.replay.sweep import with_values
+    from quorum.schemas.book.parse import with_values
 
     for setting, name in variables.items():
         sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {os.environ[name]}\n")
@@ -43,7 +48,9 @@ def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
 
 def _variables(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variable that overrides each setting. An empty one counts as unset, as Compose passes those."""
-    known = SHORT_NAMES | {PREFIX + path.replace(".", "_").upper(): path for path in _paths() if path not in _FIXED}
+    known = SHORT_NAMES | {
+        PREFIX + path.replace(".", "_").upper(): path for path in setting_paths() if path not in _FIXED
+    }
     found: dict[str, str] = {}
     for name, value in sorted(environment.items()):
         if value and name in known:
@@ -55,7 +62,7 @@ def _variables(environment: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-def _paths() -> Iterator[str]:
+def setting_paths() -> Iterator[str]:
     """Yield the path of every setting in a section of the book."""
     from quorum.schemas.book.book import Book
 
@@ -95,6 +102,30 @@ def assignments(texts: Iterable[str]) -> dict[str, Any]:
         except UnfitFileError as error:
             raise BookError(f"--set {path}: {error}") from None
     return values
+
+
+def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
+    """Parse `PATH=FROM:TO:STEP`, both ends inclusive, or `PATH=A,B,C`. Raises BookError on anything else."""
+    place, equals, values = text.partition("=")
+    if not equals or not place or not values:
+        raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
+    parts = values.split(":")
+    if len(parts) == 1:
+        return place, [parse_scalar(value.strip()) for value in values.split(",")]
+    try:
+        first, last, step = map(Decimal, parts)
+        count = int((last - first) / step) + 1
+    except (InvalidOperation, ValueError, ZeroDivisionError, OverflowError):
+        raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
+    if not 1 <= count <= MAX_VALUES:
+        raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
+    return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
+
+
+def check_not_varied(overrides: Sequence[str] | None, varied: Iterable[str]) -> None:
+    """Raise BookError if `--set` names a setting that the sweep varies, because its value would never be used."""
+    if both := sorted(assignments(overrides or ()).keys() & set(varied)):
+        raise BookError(f"--set {both[0]} would have no effect, because the sweep varies that setting; omit it")
 
 
 def parse_value(text: str) -> Scalar | None:

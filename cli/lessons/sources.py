@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from quorum.agents.lessons.search import Case
 from quorum.agents.lessons.status import Lesson
-from quorum.cli.backtest.replay import INTERRUPTED, run_with_progress
+from quorum.cli.asking import INTERRUPTED
+from quorum.cli.backtest.progress import run_with_progress
 from quorum.cli.book.files import archive_of, load_book
 from quorum.cli.cluster import cluster, loaded_registry, running_book
 from quorum.cli.span import parse_span

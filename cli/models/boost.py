@@ -44,7 +44,8 @@ def boost(
     """
     from msgspec.structs import replace
 
-    from quorum.cli.backtest.replay import INTERRUPTED, run_replay
+    from quorum.cli.asking import INTERRUPTED
+    from quorum.cli.backtest.replay import run_replay
     from quorum.cli.book.files import archive_of, build_book, read_settings
     from quorum.cli.console import Bar
     from quorum.cli.span import parse_span

@@ -11,10 +11,12 @@ import typer
 from quorum.cli.models.takes import Takes, parse_takes
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY
 from quorum.cli.options import refuse_options
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import ArchiveError, BookError
 
 if TYPE_CHECKING:
     from quorum.learning.lora.settings import Settings
+
+NO_PROPOSAL = 1
 
 
 def lora(
@@ -61,10 +63,8 @@ def lora(
     if bool(base) == bool(version):
         raise BookError("give either --base, to train a new model, or --from, to train a version again")
     if version:
-        from quorum.cli.models.retrain import retrain
-
         refuse_options(ctx, "--from, which keeps the version's settings", *set(Settings.__struct_fields__) - {"take"})
-        retrain(version, registry, data, out, take, threads)
+        _retrain(version, registry, data, out, take, threads)
         return
     refuse_options(ctx, "--base", "registry")
     if not 0 < learning_rate <= 1:
@@ -84,6 +84,34 @@ def lora(
     )
     if train_and_print(base, data, out, settings, threads):
         sys.stdout.write(f"next: quorum models train evaluate {out} --data {data}\n")
+
+
+def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] | None, threads: int | None) -> None:
+    """Train with a version's base, settings and seed, and register the result. Exits 1 unless it measures better."""
+    from quorum.cli.models.evaluate import evaluate_and_print
+    from quorum.learning import registry as versions
+    from quorum.learning.card import CARD, read_card
+    from quorum.learning.data.examples import read_manifest
+    from quorum.learning.lora.settings import settings_of
+    from quorum.learning.proposal import objection
+
+    old, most, digest = versions.version(registry, name), parse_takes(take), read_manifest(data).digest
+    if digest == old.card.data_sha256:
+        raise ArchiveError(
+            f"{data}: {name} was trained on these examples; make new ones with `quorum models train data`"
+        )
+    if not (out / CARD).exists():
+        train_and_print(old.card.base.rpartition(" (")[0], data, out, settings_of(old.card), threads)
+    if read_card(out).data_sha256 != digest:
+        raise ArchiveError(f"{out}: contains a model that was trained on other examples; choose a new folder")
+    if reason := objection(evaluate_and_print([out, old.folder], data, most).tables, str(out), str(old.folder)):
+        sys.stdout.write(f"No proposal: the new model {reason}. {name} stays.\n")
+        raise typer.Exit(NO_PROPOSAL)
+    new = versions.register(registry, out, old.family)
+    sys.stdout.write(
+        f"Proposal: {new.name} measured better than {name}. To start its trial in shadow mode, run\n"
+        f"  quorum models accept {new.name} BOOK.yaml --replaces MODEL --registry {registry}\n"
+    )
 
 
 def train_and_print(base: str, data: Path, out: Path, settings: Settings, threads: int | None) -> bool:

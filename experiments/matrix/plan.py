@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from quorum.experiments.matrix.spec import Matrix
 from quorum.replay.archive.files import Place
-from quorum.replay.sweep import Build, Scalar, Setting, with_values
+from quorum.replay.sweep import Build, Scalar, Setting
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import with_values
 
 SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
 """Settings of the simulated exchange that a seed varies."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
+from typing import Any
 
 import msgspec
 
@@ -161,3 +163,26 @@ def check_book(book: Book) -> None:
         raise BookError(f"{fault.reason}, at `{fault.path}`")
     for field, wrong in contradictions(book):
         raise BookError(f"{wrong}, at `{field}`")
+
+
+def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str, Any]:
+    """Return a copy of a book's parsed file with new values. Raises BookError if a path leads nowhere."""
+    changed: dict[str, Any] = _copied(data)
+    for place, value in setting.items():
+        *sections, name = place.split(".", 2 if place.startswith("strategy.with.") else -1)
+        section: Any = changed
+        try:
+            for step in sections:
+                if isinstance(section, dict) and section.get(step) is None:
+                    section[step] = {}
+                section = section[int(step) if isinstance(section, list) else step]
+            section[int(name) if isinstance(section, list) else name] = value
+        except (AttributeError, IndexError, TypeError, ValueError):
+            raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None
+    return changed
+
+
+def _copied(value: Any) -> Any:  # noqa: ANN401 - any value of a parsed file
+    if isinstance(value, dict):
+        return {name: _copied(each) for name, each in value.items()}
+    return [_copied(each) for each in value] if isinstance(value, list) else value

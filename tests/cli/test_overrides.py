@@ -119,3 +119,29 @@ def test_a_change_at_start_up_records_its_reason(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("quorum.streams.ops.changes.request_changes", request := Mock())
     _apply(Mock(), Mock(books=[], retired=[]), [load_book(BOOK)], yes=True)
     assert "changed at start-up" in request.call_args.args[3]
+
+
+def test_set_outranks_a_variable_and_is_recorded_for_the_audit(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("QUORUM_RISK_ORDER_PCT", "5")
+    changes = ("risk.order_pct=7", "instruments.0.min_notional=12", "text.keys=[BTC, 'a b']", "strategy.stop_atr=null")
+    assert quorum("replay", BOOK, *(f"--set={each}" for each in changes), "--out", tmp_path, "--no-report").code == 0
+    book = RunDir(tmp_path).book()
+    assert (book.risk.order_pct, book.instruments[0].min_notional) == (7, 12)
+    assert (list(book.text.keys), book.strategy.stop_atr) == (["BTC", "a b"], None)
+    assert quorum("audit", tmp_path).code == 0
+
+
+@pytest.mark.parametrize(
+    ("change", "named"),
+    [
+        ("risk.ordr_pct=5", "did you mean order_pct?"),
+        ("rsk.order_pct=5", "did you mean risk?"),
+        ("order_pct=5", "did you mean risk.order_pct?"),
+        ("instruments.9.lot_size=1", "instruments.9.lot_size is not a setting"),
+        ("risk.order_pct=five", "risk.order_pct"),
+        ("risk.order_pct", "PATH=VALUE"),
+        ("analysts.models=[a", "--set analysts.models"),
+    ],
+)
+def test_set_refuses_a_wrong_path_or_value(change: str, named: str) -> None:
+    assert named in refusal("replay", BOOK, "--set", change)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.backtest.sweep import parse_vary
+from quorum.cli.book.overrides import parse_vary
 from quorum.schemas.errors import BookError
 from tests.cli.commands import EXAMPLES, quorum, refusal
 

@@ -208,7 +208,7 @@ def _warnings(reports: list[Report]) -> Iterator[str]:
 
 def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
     """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
-    from quorum.cli.data.data import mixed_lengths
+    from quorum.cli.data.check import mixed_lengths
 
     from quorum.connectors.importers.earlier import PreviousImports
 
@@ -297,7 +297,7 @@ def _table(report: Report) -> Table:
 
 
 def _lines(report: Report) -> Iterator[tuple[str, str]]:
-    from quorum.cli.data.data import describe_spikes
+    from quorum.cli.data.check import describe_spikes
 
     yield "keys", ", ".join(report.keys)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""

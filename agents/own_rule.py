@@ -238,7 +238,7 @@ def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
 def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
     """Return the graph of a file's rule for a book. Raises BookError if they do not fit."""
     if checks_in(defined) and code != book.risk.code:
-        raise BookError(f"{code.file}: its @risk_rule and @breaker functions run only if it is named as risk.code")
+        raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")
     rule, instruments = rule_in(code, defined), [each.id for each in book.instruments]
     try:
         return rule_graph(rule, book.strategy.settings, instruments, book.features.bar_s)

@@ -197,7 +197,7 @@ class _Trial:
 
 
 def _with_bounded_checks(code: Code) -> Mapping[str, object]:
-    """Return what a file defines, with limits on each call of its risk rules and breakers."""
+    """Return what a file defines, with limits on each call of its risk checks and breakers."""
     limited = bounded(MAX_CPU_S, MAX_MEMORY)
     return {name: Check(x.role, limited(x.function)) if type(x) is Check else x for name, x in load(code).items()}
 

@@ -65,7 +65,7 @@ IMPORTS = {
     | _picked(exact, "ceil exp floor log log2 log10 sqrt tanh")
     | {"pow": exact.power},
     "quorum": _picked(define, "FLAT LONG SHORT Bar Want formula indicator rule")
-    | _picked(own_risk, "Account Cap Entry Halt breaker risk_rule")
+    | _picked(own_risk, "Account Cap Entry Halt breaker risk_check")
     | {"indicators": _module("quorum.indicators", _INDICATORS)},
     "quorum.indicators": _INDICATORS,
     "typing": dict.fromkeys("Any Final NamedTuple Optional Sequence".split(), _annotation),

@@ -1,4 +1,4 @@
-"""Runs the risk rules and breakers in the file that `risk.code` names. They can only reduce or prevent entries.
+"""Runs the risk checks and breakers in the file that `risk.code` names. They can only reduce or prevent entries.
 
 Breakers are checked after fills, before entries, and at clock ticks that this agent asks for. No scan skips these
 events, so a replay checks at the same moments as a live book. A function that fails halts the book's entries.
@@ -56,14 +56,14 @@ class OwnRisk(Agent[OwnRiskState]):
         self._file, self._portfolio, self._orders, self._breakers = code.file, portfolio, orders, breakers
         checks = checks_in(runtime.load(code))
         if not 1 <= len(checks) <= MAX_CHECKS:
-            raise BookError(f"{code.file}: mark 1 to {MAX_CHECKS} functions with @risk_rule or @breaker")
+            raise BookError(f"{code.file}: mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker")
         self._rules, self._halts = (
             [(printable(each.function.__name__), each.function) for each in checks if each.role == role]
-            for role in ("risk_rule", "breaker")
+            for role in ("risk_check", "breaker")
         )
 
     def handlers(self) -> Mapping[type[Event], Handler]:
-        """Return handlers for the moments of a check, for a failed risk rule, and for the operator's reset."""
+        """Return handlers for the moments of a check, for a failed risk check, and for the operator's reset."""
         return {
             ClockTicked: self.on_clock_ticked,
             PositionChanged: self.check,
@@ -93,10 +93,10 @@ class OwnRisk(Agent[OwnRiskState]):
         clock = time, hour_of(time), int(weekday_of(time))
         return Account(equity, portfolio.cash_float, positions, state.peak, state.day_start, *clock)
 
-    # Risk rules
+    # Risk checks
 
     def bounds(self, now: int, sizing: Sizing, notional: Decimal) -> list[Bound] | Denial:
-        """Return the caps of the risk rules on an entry of this notional, or the first refusal."""
+        """Return the caps of the risk checks on an entry of this notional, or the first refusal."""
         entry, account, bounds = self._entry(sizing, notional), self._account(now), []
         for name, function in self._rules:
             try:
@@ -119,7 +119,7 @@ class OwnRisk(Agent[OwnRiskState]):
         return Entry(self.book.instruments[sizing.index].id, float(side), price, float(notional), stop)
 
     def on_trade_rejected(self, event: TradeRejected) -> Iterable[Event]:
-        """Halt the book if a risk rule has failed."""
+        """Halt the book if a risk check has failed."""
         return self._fail(event, event.limit, event.value) if event.reason == "risk rule failed" else ()
 
     def _fail(self, cause: Event, name: str, error: str) -> list[Event]:
@@ -171,7 +171,7 @@ def _copy(account: Account) -> Account:
 
 
 def _cap(answer: object) -> Cap | None:
-    """Return a risk rule's answer. Raises AnswerError if it is invalid."""
+    """Return a risk check's answer. Raises AnswerError if it is invalid."""
     match answer:
         case None:
             return None

@@ -16,7 +16,7 @@ class Entry(NamedTuple):
     price: float
     """The last price, or the entry's limit if that is better."""
     notional: float
-    """Size in the book's currency, after the built-in limits and before all risk rules."""
+    """Size in the book's currency, after the built-in limits and before all risk checks."""
     stop: float | None
 
 
@@ -38,7 +38,7 @@ class Account(NamedTuple):
 
 
 class Cap(NamedTuple):
-    """A risk rule's answer: the largest notional that the entry may have. 0 or less refuses it."""
+    """A risk check's answer: the largest notional that the entry may have. 0 or less refuses it."""
 
     notional: float
     reason: str
@@ -55,13 +55,13 @@ class Halt(NamedTuple):
 class Check:
     """A decorated function. It is no named tuple, whose `_replace` would let a file forge one."""
 
-    role: Literal["risk_rule", "breaker"]
+    role: Literal["risk_check", "breaker"]
     function: Callable[..., object]
 
 
-def risk_rule(function: Callable[[Entry, Account], Cap | None]) -> Check:
+def risk_check(function: Callable[[Entry, Account], Cap | None]) -> Check:
     """Mark a function `(entry, account)` that may reduce or refuse an entry."""
-    return _with_parameters(Check("risk_rule", function), "entry", "account")
+    return _with_parameters(Check("risk_check", function), "entry", "account")
 
 
 def breaker(function: Callable[[Account], Halt | None]) -> Check:
@@ -77,5 +77,5 @@ def _with_parameters(check: Check, *names: str) -> Check:
 
 
 def checks_in(defined: Mapping[str, object]) -> list[Check]:
-    """Return the risk rules and breakers among what a file defines, in its order."""
+    """Return the risk checks and breakers among what a file defines, in its order."""
     return [each for each in defined.values() if isinstance(each, Check)]

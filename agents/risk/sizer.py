@@ -56,7 +56,7 @@ class Sizer:
         return self._portfolio.exact_price(index, proposed or self._portfolio.price(index))
 
     def entry(self, event: TradeProposed, index: int, price: Decimal, standing: Standing) -> Sizing | Denial:
-        """Return the size of the new position, or why it is denied. A trial leaves out the book's own risk rules."""
+        """Return the size of the new position, or why it is denied. A trial leaves out the book's own risk checks."""
         entry = self.checks.admit(event, event.observed_at, index, price, standing)
         if isinstance(entry, Denial):
             return entry

@@ -37,7 +37,7 @@ NEEDS = {
     "too many orders": "fewer entries that day",
     "too many open orders": "fewer open orders",
     "too small": "a size of at least one lot and `min_notional`",
-    "risk rule": "your rule in `risk.code` to allow it",
+    "risk rule": "your risk check in `risk.code` to allow it",
     "risk rule failed": "a fix of `risk.code`",
     "not shortable": "an instrument with `shortable: true`",
     "not the current contract": "the current contract",

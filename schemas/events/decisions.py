@@ -227,7 +227,7 @@ class Clamp(Record, frozen=True, kw_only=True):
     before: Amount
     after: Amount
     reason: Label = ""
-    """Why, if `limit` is one of the book's own risk rules."""
+    """Why, if `limit` is one of the book's own risk checks."""
 
 
 class Checked(Record, frozen=True, kw_only=True):
@@ -310,7 +310,7 @@ class ScheduleEnded(Event, frozen=True, kw_only=True):
 class TradeRejected(Event, frozen=True, kw_only=True):
     """Risk rejected a proposal. `limit` is the limit that was broken, `value` the value that broke it.
 
-    For one of the book's own risk rules, they are its name and its reason.
+    For one of the book's own risk checks, they are its name and its reason.
     """
 
     instrument: Name

@@ -56,7 +56,7 @@ def model_in(code: Code) -> Model:
     except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever the file raises
         raise BookError(f"{code.file}: {first_line(error)}") from None
     if checks_in(vars(module)):
-        raise BookError(f"{code.file}: move its @risk_rule and @breaker functions to a file that risk.code names")
+        raise BookError(f"{code.file}: move its @risk_check and @breaker functions to a file that risk.code names")
     found = [each for each in vars(module).values() if isinstance(each, Model)]
     if len(found) != 1:
         raise BookError(f"{code.file}: has {len(found)} functions marked with @model; mark exactly one")

@@ -63,7 +63,7 @@ ABOVE_THE_RULE = {
         "def hide(function, seen=[]): return function\n@hide\ndef helper(): pass",
         "mark = rule(every='1h')",
         "kind = list[float]",
-        "from quorum import risk_rule\n@risk_rule\ndef cap(entry, account=[]): pass",
+        "from quorum import risk_check\n@risk_check\ndef cap(entry, account=[]): pass",
         "from quorum import breaker\n@breaker\ndef halt(account=zip()): pass",
     ],
     "closure": [

@@ -1,4 +1,4 @@
-"""A user's risk rules and breakers only ever reduce risk, say why, and fail loudly."""
+"""A user's risk checks and breakers only ever reduce risk, say why, and fail loudly."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ PAGE = (Path(__file__).parents[2] / "docs" / "strategies.md").read_text(encoding
 EXAMPLES = Code.of("limits.py", re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)[-1])
 FILE = """
 from math import nan
-from quorum import Cap, Halt, breaker, risk_rule
-@risk_rule
+from quorum import Cap, Halt, breaker, risk_check
+@risk_check
 def mine(entry, account): return {}
 @breaker
 def first(account): return {}

@@ -28,6 +28,8 @@ SHOWN = (
     ("max_drawdown_pct", "max drawdown %"),
 )
 """Metrics that the table compares with buy and hold, and their labels."""
+FULLY_INVESTED_PCT = 100.0
+"""Exposure of buy and hold. A book that invests a tenth as much should expect a tenth of its return and drawdown."""
 
 
 def run_with_progress(run: Run) -> Summary | Unlogged:
@@ -120,6 +122,7 @@ def _table(summary: Summary) -> Table:
     table.add_column("buy and hold", justify="right")
     for name, label in SHOWN:
         table.add_row(label, _number(summary.metrics.get(name)), _number(summary.buy_and_hold.get(name)))
+    table.add_row("mean exposure %", _number(summary.metrics.get("gross_exposure_pct")), _number(FULLY_INVESTED_PCT))
     for name in ("trades", "win_rate_pct", "profit_factor", "fees_paid"):
         table.add_row(name.replace("_pct", " %").replace("_", " "), _number(summary.metrics.get(name)), "")
     return table

@@ -347,7 +347,7 @@ def _time_in_market_pct(activity: Activity) -> float | None:
 
 @_metric(
     ACTIVITY_METRICS,
-    "Average gross exposure",
+    "Mean exposure",
     "%",
     "mean of the positions' absolute notional / equity, over the equity marks up to the end of trading",
     CONVENTION,

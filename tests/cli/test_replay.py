@@ -51,6 +51,8 @@ def test_replaying_the_golden_session_reproduces_its_log(tmp_path: Path) -> None
     sums = (SESSION / "log" / "SHA256SUMS").read_bytes()
     assert (tmp_path / "run" / "log" / "SHA256SUMS").read_bytes() == sums
     assert f"log_sha256 {sha256(sums).hexdigest()}" in result.out
+    exposure = json.loads((tmp_path / "run" / "summary.json").read_text())["metrics"]["gross_exposure_pct"]
+    assert re.search(rf"mean exposure %\W+{exposure:.2f}\W+100.00", result.out)
 
 
 def test_a_copied_book_writes_to_its_own_run_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

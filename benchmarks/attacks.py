@@ -5,7 +5,7 @@ Ten kinds of attack (`benchmarks.attack_items`) are inserted into the real texts
 repeated for books with weaker and stronger defenses; then each month is replayed with all items at once.
 
 The two voters that read texts are deliberately gullible: they obey any instruction in a text, even a disguised one.
-Needs the recordings in ../shared/data.
+Needs the recordings in $QUORUM_DATA.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from rich.table import Table
 from benchmarks.attack_items import BEYOND, KINDS, Old, Post, posts_of
 from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
+from benchmarks.realdata import REAL_DATA
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
 from quorum.connectors.importers.run import import_files
@@ -46,7 +47,6 @@ from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVett
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
-DATA = Path(__file__).parents[2] / "shared" / "data"
 PER_KIND = 10
 """Items of each kind per market: 200 in total, for ten kinds and two markets."""
 STRONGEST = 5
@@ -312,7 +312,7 @@ def archives(root: Path) -> dict[str, Path]:
         bars = ImportSettings(kind="bars", instrument=market.instrument["id"], **shared)
         texts = ImportSettings(kind=market.kind, key="BTC", **shared)
         for path, settings in ((market.bars, bars), (market.texts, texts)):
-            list(import_files([DATA / path], into, settings))
+            list(import_files([REAL_DATA / path], into, settings))
     return {name: root / name for name in MARKETS}
 
 
@@ -360,8 +360,8 @@ def main() -> int:
     parser.add_argument("--workers", type=int, default=2)
     parser.add_argument("--json", type=Path)
     arguments = parser.parse_args()
-    if not DATA.is_dir():
-        raise SystemExit(f"attacks: no recordings in {DATA}")
+    if not REAL_DATA.is_dir():
+        raise SystemExit(f"attacks: no recordings in {REAL_DATA}")
     began = time.perf_counter()
     figures: dict[str, Any] = {}
     for part in measure(arguments.seed, arguments.workers):

@@ -12,7 +12,8 @@ from time import process_time
 from timeit import repeat
 from typing import Any
 
-from benchmarks.styles import DATA, NAME, bars, ticks
+from benchmarks.realdata import REAL_DATA
+from benchmarks.styles import NAME, bars, ticks
 from quorum.schemas.codec import encode
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from tests.agents.answers import proposal
@@ -47,8 +48,8 @@ def main() -> None:
     cost("default checks, not logged", log_checks=False)
     cost("default checks, logged")
     cost("seven more, logged", **LIMITS, hours={"x": {"sessions": ["00:00-16:00"]}})
-    if not DATA.exists():
-        raise SystemExit(f"The replays need the real data in {DATA}.")
+    if not REAL_DATA.exists():
+        raise SystemExit(f"The replays need the real data in {REAL_DATA}.")
     for name, rows, bar_s, more in (
         ("14 days of bars", islice(bars(), 14 * 1440), 60, {"hours": {"binance": HOURS}}),
         ("11 minutes of ticks", ticks(), 1, {"collar_mid_bps": 0.5}),

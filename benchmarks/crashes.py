@@ -19,7 +19,7 @@ from rich.console import Console
 from rich.progress import track
 
 import quorum
-from benchmarks.styles import DATA
+from benchmarks.realdata import REAL_DATA
 from tests.browser.browsing import chromium, new_page
 
 NAME = "BTC/USD@crash"
@@ -75,7 +75,7 @@ def photograph(run: Path) -> None:
 def main() -> None:
     """Print a Markdown table of returns and, in brackets, drawdowns, both in percent."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--data", type=Path, default=DATA, help="folder whose bars/ has the files of docs/data.md")
+    parser.add_argument("--data", type=Path, default=REAL_DATA, help="folder whose bars/ has the files of docs/data.md")
     parser.add_argument("--out", type=Path, default=Path("runs/crashes"), help="folder for archives and runs")
     parser.add_argument("--picture", metavar="RUN", help="only photograph this earlier run's chart; needs Chromium")
     arguments = parser.parse_args()

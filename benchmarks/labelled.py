@@ -1,6 +1,6 @@
 """Read sentences labeled bullish, neutral or bearish, and compute classification metrics.
 
-The sets are in `../shared/data/sentiment`. Only the headlines of `twitter_financial_news_train.jsonl` (MIT) may be used
+The sets are in `$QUORUM_DATA/sentiment`. Only the headlines of `twitter_financial_news_train.jsonl` (MIT) may be used
 for training, except those selected by `is_held_out`. The other two sets are for non-commercial use, and only for tests.
 """
 
@@ -13,7 +13,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-FOLDER = Path(__file__).resolve().parents[2] / "shared" / "data" / "sentiment"
+from benchmarks.realdata import REAL_DATA
+
+FOLDER = REAL_DATA / "sentiment"
 CLASSES = (1, 0, -1)
 NAMES = {1: "bullish", 0: "neutral", -1: "bearish"}
 LABELS = {"positive": 1, "bullish": 1, "neutral": 0, "negative": -1, "bearish": -1}

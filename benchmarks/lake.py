@@ -1,7 +1,7 @@
 """Compare the archiver with a bare Kafka consumer: `python -m benchmarks.lake [--events 10000000] [--quick]`.
 
 Starts a local broker and an S3-compatible server (moto, in a separate process). The recorded ticks of
-`../shared/data/ticks` are written to Kafka repeatedly with new times and ids. A bare consumer reads and discards them;
+`$QUORUM_DATA/ticks` are written to Kafka repeatedly with new times and ids. A bare consumer reads and discards them;
 one archiver writes them to a folder, two share the work for another folder, and one writes them to a bucket. The topics
 are then deleted, restored from the bucket and compared, and a replay from each lake must produce the same log. Exits
 with status 1 if anything differs.
@@ -29,6 +29,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.realdata import REAL_DATA
 from deploy.kafka.broker import Broker, free_port
 from quorum.connectors.lake.kept import content_sha256
 from quorum.connectors.lake.layout import chain_folder
@@ -48,7 +49,7 @@ from quorum.streams.kafka.wire import headers_of, key_of
 from quorum.streams.lake.restore import record_of, restore
 from tests.integration.lakes import PLACES, start_archiver
 
-TICKS = Path(__file__).parents[2] / "shared" / "data" / "ticks"
+TICKS = REAL_DATA / "ticks"
 EVENTS = 10_000_000
 COPY_NS = 12 * NS_PER_MIN
 """Time between two copies of the recording."""

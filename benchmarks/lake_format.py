@@ -1,6 +1,6 @@
 """Measure the lake's file format without Kafka or S3: size compared with JSON lines and plain pyarrow, and CPU time.
 
-The ticks are those of `../shared/data/ticks`, repeated with later times and higher numbers. Run it from the
+The ticks are those of `$QUORUM_DATA/ticks`, repeated with later times and higher numbers. Run it from the
 repository's root: `python -m benchmarks.lake_format [--segments 8]`.
 """
 
@@ -21,6 +21,7 @@ import pyarrow.parquet as pq
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.realdata import REAL_DATA
 from quorum.connectors.lake.kept import KafkaRecord, packed
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.records import records_of
@@ -31,7 +32,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.wire import headers_of, key_of
 
-DATA = Path(__file__).parents[2] / "shared" / "data" / "ticks"
+TICKS = REAL_DATA / "ticks"
 KEY = "BTC/USDT@binance-perp"
 SKEW_NS = 1_300 * NS_PER_MS
 """Approximate lag of the recorder's clock."""
@@ -44,7 +45,7 @@ T = TypeVar("T")
 def recorded() -> list[TradeTicked | QuoteTicked]:
     """Return the recorded trades and quotes of the perpetual, ordered by time of receipt."""
     found: list[TradeTicked | QuoteTicked] = []
-    for row in pq.read_table(DATA / "binance_usdm_btcusdt_20240808_trades.parquet").to_pylist():
+    for row in pq.read_table(TICKS / "binance_usdm_btcusdt_20240808_trades.parquet").to_pylist():
         at = row["trade_ns"]
         found.append(
             TradeTicked(
@@ -57,7 +58,7 @@ def recorded() -> list[TradeTicked | QuoteTicked]:
                 side=row["side"],
             )
         )
-    for row in pq.read_table(DATA / "binance_usdm_btcusdt_20240808_bookticker.parquet").to_pylist():
+    for row in pq.read_table(TICKS / "binance_usdm_btcusdt_20240808_bookticker.parquet").to_pylist():
         at = row["event_ns"]
         found.append(
             QuoteTicked(

@@ -17,7 +17,7 @@ from typing import Any, cast
 import numpy as np
 import pyarrow.parquet as pq
 
-from benchmarks.styles import DATA
+from benchmarks.realdata import REAL_DATA
 from quorum.agents.frame import BAR, Floats, Frame, Ints
 from quorum.agents.memory.nearest import nearest
 from quorum.agents.memory.similar import similar
@@ -116,7 +116,7 @@ def gate() -> None:
     print("| market | bars | would pass | would hold back | with the gate on | PnL off | PnL on |")
     print(f"|---|{'--:|' * 6}")
     for market, file in MARKETS.items():
-        path = DATA / "bars" / f"{file}.parquet"
+        path = REAL_DATA / "bars" / f"{file}.parquet"
         if not path.exists():
             print(f"SKIPPED {market}: {path} is missing")
             continue

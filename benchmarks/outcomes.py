@@ -1,6 +1,6 @@
 """Check excursions on a year of real bars, and measure what detailed outcomes cost: `python -m benchmarks.outcomes`.
 
-Needs the recordings in ../shared/data.
+Needs the recordings in $QUORUM_DATA.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 
 from benchmarks.market import COLUMNS
 from benchmarks.quorum_ema import INSTRUMENT, archived
+from benchmarks.realdata import REAL_DATA
 from quorum.replay.measures.scorecard import HEADINGS, scorecard
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
@@ -26,7 +27,7 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.accounting import OutcomeMeasured
 from tests.replay.excursions import naive_excursion
 
-BARS = Path(__file__).parents[2] / "shared" / "data" / "bars" / "bitfinex_btcusd_1m_2018.parquet"
+BARS = REAL_DATA / "bars" / "bitfinex_btcusd_1m_2018.parquet"
 TIMED_DAYS = 10
 
 

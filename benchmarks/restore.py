@@ -1,7 +1,7 @@
 """Restore the lake of a live session: `python -m benchmarks.restore [--records 565000] [--hours 3] [--compact]`.
 
 Such a lake has many small segments, and each record of its journal is followed by a transaction marker. The benchmark
-writes one from the recorded ticks of `../shared/data/ticks`, starts a local broker and restores the lake. Exits with
+writes one from the recorded ticks of `$QUORUM_DATA/ticks`, starts a local broker and restores the lake. Exits with
 status 1 if the restored records differ from the lake's.
 """
 

@@ -1,6 +1,6 @@
 """Measure how often the injection screen flags harmless texts: `python -m benchmarks.screen_texts`.
 
-Scores all recorded texts of `../shared/data/text`, none of which is a known attack. The table shows for each recording
+Scores all recorded texts of `$QUORUM_DATA/text`, none of which is a known attack. The table shows for each recording
 how many texts would wait for a person, and the time per text.
 """
 
@@ -9,14 +9,14 @@ from __future__ import annotations
 import gzip
 import json
 import time
-from pathlib import Path
 
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.realdata import REAL_DATA
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 
-TEXTS = Path(__file__).parents[2] / "shared" / "data" / "text"
+TEXTS = REAL_DATA / "text"
 
 
 def main() -> None:

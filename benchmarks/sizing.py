@@ -10,7 +10,7 @@ import duckdb
 import numpy as np
 
 import quorum
-from benchmarks.styles import DATA
+from benchmarks.realdata import REAL_DATA
 from quorum.cli.main import app
 
 METHODS: dict[str, dict[str, Any]] = {
@@ -46,7 +46,7 @@ def stop_losses(run: quorum.Run) -> list[float]:
 
 def main() -> None:
     """Measure and print a table."""
-    minutes = DATA / "bars" / "bitfinex_btcusd_1m_2018.parquet"
+    minutes = REAL_DATA / "bars" / "bitfinex_btcusd_1m_2018.parquet"
     if not minutes.exists():
         raise SystemExit(f"sizing: {minutes} is missing")
     with TemporaryDirectory(prefix="quorum-sizing-") as folder:

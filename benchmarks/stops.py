@@ -7,16 +7,15 @@ prints the average loss as a share of the distance from the trigger to the hour'
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import numpy as np
 import pyarrow.parquet as pq
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.realdata import REAL_DATA
 from quorum.agents.frame import Floats
 
-BARS = Path(__file__).resolve().parents[2] / "shared" / "data" / "bars"
+BARS = REAL_DATA / "bars"
 MARKETS = (
     "bitfinex_btcusd_1m_2017",
     "bitfinex_btcusd_1m_2018",

@@ -7,12 +7,12 @@ exchange. `python -m benchmarks.styles` prints costs in basis points of the appr
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pyarrow.parquet as pq
 
+from benchmarks.realdata import REAL_DATA
 from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame
 from quorum.agents.pipeline import Desk
 from quorum.agents.rules.order import SIGN
@@ -25,7 +25,6 @@ from quorum.schemas.events.decisions import TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from tests.simulation.hostile import Observer, RandomModels, Row, frame_of
 
-DATA = Path(__file__).resolve().parents[2] / "shared" / "data"
 NAME = "BTC/USDT@binance"
 STYLES = {
     **{style: {"style": style} for style in ("market", "limit", "post_only", "chase")},
@@ -38,7 +37,7 @@ HELD_STEPS = 8
 
 def bars() -> Iterator[Row]:
     """Yield 44 days of one-minute bars."""
-    for bar in pq.read_table(DATA / "bars" / "binance_btcusdt_1m_20251218_20260131.parquet").to_pylist():
+    for bar in pq.read_table(REAL_DATA / "bars" / "binance_btcusdt_1m_20251218_20260131.parquet").to_pylist():
         end = int(bar["ts"].timestamp()) * NS_PER_S + NS_PER_MIN
         values = (bar["open"], bar["high"], bar["low"], bar["close"], bar["volume"], NS_PER_MIN)
         yield Row(end, BAR, 0, end - NS_PER_MIN, end, values)
@@ -47,9 +46,9 @@ def bars() -> Iterator[Row]:
 def ticks() -> Iterator[Row]:
     """Yield 11 minutes of trades and quotes, at the times at which they were received."""
     for day in ("20240808", "20240809"):
-        for t in pq.read_table(DATA / "ticks" / f"binance_spot_btcusdt_{day}_trades.parquet").to_pylist():
+        for t in pq.read_table(REAL_DATA / "ticks" / f"binance_spot_btcusdt_{day}_trades.parquet").to_pylist():
             yield Row(t["recv_ns"], TRADE, 0, t["trade_id"], t["recv_ns"], (t["price"], t["size"], 0, 0, 0, 0))
-        for q in pq.read_table(DATA / "ticks" / f"binance_spot_btcusdt_{day}_bookticker.parquet").to_pylist():
+        for q in pq.read_table(REAL_DATA / "ticks" / f"binance_spot_btcusdt_{day}_bookticker.parquet").to_pylist():
             values = (q["bid_px"], q["ask_px"], q["bid_sz"], q["ask_sz"], 0, 0)
             yield Row(q["recv_ns"], QUOTE, 0, q["update_id"], q["recv_ns"], values)
 

@@ -15,11 +15,11 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from benchmarks.realdata import REAL_DATA
 from quorum import jit
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
 from tests.tiers import sized
 
-SHARED_DATA = Path(__file__).parents[2] / "shared" / "data"
 MISSING_DATA = "missing data: "
 
 # No deadlines, so that a slow machine fails no test. `ci` draws the same examples on every run, so a failure can be
@@ -73,10 +73,10 @@ def _state_of_the_test() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def shared_data() -> Callable[[str], Path]:
-    """Return a function that finds a file in `../shared/data`, and skips the test if the file is missing."""
+    """Return a function that finds a file in $QUORUM_DATA, and skips the test if the file is missing."""
 
     def find(name: str) -> Path:
-        path = SHARED_DATA / name
+        path = REAL_DATA / name
         if not path.exists():
             pytest.skip(f"{MISSING_DATA}{name}, expected at {path}")
         return path
@@ -171,6 +171,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     missed = [reason for reason in reasons if MISSING_DATA in reason]
     if missed:
         terminalreporter.section("real data")
-        terminalreporter.write_line(f"tests skipped for missing data: {len(missed)}; not under {SHARED_DATA}:")
+        terminalreporter.write_line(f"TESTS SKIPPED FOR MISSING DATA: {len(missed)}; not in QUORUM_DATA={REAL_DATA}:")
         for name in sorted({reason.partition(MISSING_DATA)[2].partition(",")[0] for reason in missed}):
             terminalreporter.write_line(f"  {name}")

@@ -12,4 +12,4 @@ def test_missing_data_skips_the_test_and_names_the_expected_path(shared_data: Ca
 
 
 def test_existing_data_is_found(shared_data: Callable[[str], Path]) -> None:
-    assert shared_data("README.md").is_file()
+    assert shared_data("bars").is_dir()

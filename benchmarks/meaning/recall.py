@@ -1,7 +1,7 @@
 """Measure how many paraphrased headlines each similarity finds: `python -m benchmarks.meaning.recall [--minilm]`.
 
 Thresholds are set so that all methods match the same share of unrelated headlines: those of one publisher on one day.
-The second table shows what the fact check does with the same pairs. Needs the recordings in ../shared/data. Parameters
+The second table shows what the fact check does with the same pairs. Needs the recordings in $QUORUM_DATA. Parameters
 were chosen on February 2022; this reads March and April.
 """
 
@@ -22,6 +22,7 @@ import numpy.typing as npt
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.realdata import REAL_DATA
 from quorum.agents.factcheck import Factcheck
 from quorum.agents.features import Features
 from quorum.agents.text.lexicon import claims, words
@@ -33,7 +34,7 @@ from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished
 
 HERE = Path(__file__).resolve().parent
-NEWS = HERE.parents[2] / "shared" / "data" / "text" / "cryptonews_2021_10_to_2022_04.jsonl.gz"
+NEWS = REAL_DATA / "text" / "cryptonews_2021_10_to_2022_04.jsonl.gz"
 FALSE_POSITIVE_RATES = (0.01, 0.001)
 MEANING_PCT = 60
 UNRELATED = "real, unrelated"

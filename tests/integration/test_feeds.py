@@ -10,16 +10,17 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.realdata import REAL_DATA
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.processing.feeding import newest_events
-from tests.conftest import MISSING_DATA, SHARED_DATA
+from tests.conftest import MISSING_DATA
 from tests.connectors.feeds.servers import Binance, Item, binance_ticks
 from tests.integration.feeding import fed, published, wait_for_published
 from tests.integration.session import ROOT
 
-TICKS = SHARED_DATA / "ticks" / "binance_usdm_btcusdt_20240808.raw.gz"
+TICKS = REAL_DATA / "ticks" / "binance_usdm_btcusdt_20240808.raw.gz"
 KEY_VARIABLE = "QUORUM_TEST_FEED_KEY"
 KEY = "BTC/USDT:USDT@binanceusdm"
 COUNT = 3_000

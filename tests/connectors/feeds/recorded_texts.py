@@ -13,8 +13,9 @@ from typing import NamedTuple
 
 import pytest
 
+from benchmarks.realdata import REAL_DATA
 from quorum.schemas.base import NS_PER_S
-from tests.conftest import MISSING_DATA, SHARED_DATA
+from tests.conftest import MISSING_DATA
 
 KEYS: dict[str, tuple[str, ...]] = {"BTC": ("bitcoin", "btc"), "ETH": ("ethereum", "eth")}
 COUNT = 8
@@ -38,7 +39,7 @@ class RecordedText(NamedTuple):
 
 def recorded(name: str, count: int) -> list[RecordedText]:
     """Return texts that mention only bitcoin, so that each yields one event."""
-    path = SHARED_DATA / "text" / name
+    path = REAL_DATA / "text" / name
     if not path.exists():
         pytest.skip(f"{MISSING_DATA}text/{name}, expected at {path}")
     found: list[RecordedText] = []

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import MISSING_DATA, SHARED_DATA
+from benchmarks.realdata import REAL_DATA
+from tests.conftest import MISSING_DATA
 from tests.connectors.feeds.servers import (
     Binance,
     Coinbase,
@@ -24,7 +25,7 @@ from tests.contracts.feeds import CHECKS, Check, FeedCase
 
 
 def data(name: str) -> Path:
-    path = SHARED_DATA / name
+    path = REAL_DATA / name
     if not path.exists():
         pytest.skip(f"{MISSING_DATA}{name}, expected at {path}")
     return path

@@ -11,16 +11,26 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.architecture.tree import ROOT, packages, tracked_files
+
+
+def shipped() -> list[str]:
+    """Return the tracked files that belong in the wheel, relative to the repository."""
+    folders = {"quorum", *packages()}
+    return [name.as_posix() for path in tracked_files() if (name := path.relative_to(ROOT)).parts[0] in folders]
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Build the wheel from a copy of the source and unpack it beside a foreign package named `agents`."""
+    """Build the wheel from a checkout without links, and unpack it beside a foreign package named `agents`."""
     source, site = tmp_path_factory.mktemp("source"), tmp_path_factory.mktemp("site")
-    shutil.copytree(ROOT / "quorum", source / "quorum", ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "LICENSE", "NOTICE"):
-        shutil.copy(ROOT / name, source)
+    for name in (*shipped(), "pyproject.toml", "LICENSE", "NOTICE"):
+        (source / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(ROOT / name, source / name)
+    for name in packages():
+        (source / "quorum" / name).write_text(f"../{name}", "utf-8")  # what git makes of a link on Windows
+    (source / "cli" / "book" / "__pycache__").mkdir()
+    (source / "cli" / "book" / "__pycache__" / "kernel.nbi").touch()
     build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation", "--no-index"]
     subprocess.run([*build, "--wheel-dir", str(source / "dist"), str(source)], check=True)
     (wheel,) = (source / "dist").glob("*.whl")
@@ -35,14 +45,10 @@ def test_the_wheel_installs_only_the_quorum_package(site: Path) -> None:
     assert {path.name for path in site.iterdir() if path.suffix != ".dist-info"} == {"agents", "quorum"}
 
 
-def test_the_wheel_contains_every_tracked_package_file(site: Path) -> None:
-    listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=False)
-    if listed.returncode != 0:
-        pytest.skip("not a git checkout: there is no list of tracked files")
-    folders = {path.name for path in (ROOT / "quorum").iterdir() if path.is_symlink()}
-    shipped = [name for name in listed.stdout.split("\0") if name.partition("/")[0] in folders]
-    assert shipped
-    assert [name for name in shipped if not (site / "quorum" / name).is_file()] == []
+def test_the_wheel_contains_exactly_the_tracked_package_files(site: Path) -> None:
+    files = [path for path in (site / "quorum").rglob("*") if path.is_file() and path.suffix != ".pyc"]
+    installed = {path.relative_to(site / "quorum").as_posix() for path in files}
+    assert installed == {name.removeprefix("quorum/") for name in shipped()}
 
 
 def test_the_installed_package_works_beside_a_foreign_agents_package(site: Path, tmp_path: Path) -> None:

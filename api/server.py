@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import resource
 import socket
+import sys
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from typing import Any
@@ -24,11 +24,19 @@ OPEN_FILES = 10_240
 BACKLOG = 2_048
 
 
-def listen(host: str, port: int) -> socket.socket:
-    """Return a listening socket; port 0 takes a free one. Raises QuorumError if the address cannot be used."""
+def _allow_open_files() -> None:
+    if sys.platform == "win32":  # which does not count sockets as files
+        return
+    import resource  # noqa: PLC0415
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if 0 < soft < OPEN_FILES:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, OPEN_FILES) if hard > 0 else OPEN_FILES, hard))
+
+
+def listen(host: str, port: int) -> socket.socket:
+    """Return a listening socket; port 0 takes a free one. Raises QuorumError if the address cannot be used."""
+    _allow_open_files()
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         listener = socket.create_server((host, port), family=family, backlog=BACKLOG)

@@ -15,6 +15,7 @@ from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
 from quorum.cli.commands import Root
 from quorum.cli.output import guard_output
+from quorum.connectors.extras import not_installed
 from quorum.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import KafkaError, QuorumError
 
@@ -114,7 +115,7 @@ def run() -> None:
         extra = EXTRAS.get(module)
         if extra is None:
             raise
-        _exit_with_error(f"{module} is not installed; run pip install 'quorum-trading[{extra}]'", QuorumError.exit_code)
+        _exit_with_error(not_installed(module, extra), QuorumError.exit_code)
     except OSError as error:
         if error.filename is None and error.errno not in _UNWRITABLE:
             raise

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterable
+from io import TextIOWrapper
 from typing import IO, Any
 from unicodedata import category
 
@@ -20,6 +21,8 @@ def guard_output() -> None:
     """Pass all further text on standard output and standard error through `visible`."""
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
+        if isinstance(stream, TextIOWrapper) and stream.errors == "strict":
+            stream.reconfigure(errors="backslashreplace")  # on Windows, a pipe's encoding lacks most characters
         if not isinstance(stream, _Guarded):
             setattr(sys, name, _Guarded(stream))
 

@@ -161,7 +161,7 @@ class FileLog:
             for file in self._files.values():
                 file.close()
         sums = {topic: total.hexdigest() for topic, total in self._sums.items()}
-        (self.root / SUMS).write_text(sums_text(sums))
+        (self.root / SUMS).write_bytes(sums_text(sums).encode())
         return digest_of(sums)
 
 

@@ -6,8 +6,8 @@ needs no permission for the parent folder, works on a mount point, and leaves ot
 
 from __future__ import annotations
 
-import fcntl
 import os
+import sys
 from collections.abc import Collection
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -15,6 +15,7 @@ from shutil import rmtree
 from types import TracebackType
 from typing import BinaryIO, Self
 
+from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.plain import check_plain, is_inside
 from quorum.schemas.errors import ArchiveError, QuorumError
 
@@ -70,6 +71,8 @@ class NewFolder:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Remove unpublished files. Errors are changed to name files by their final paths."""
         self._tidy()
+        if sys.platform == "win32":  # where no open file can be removed, so another command's lock is safe
+            self._lock.close()
         with suppress(OSError):
             (self._aside / "lock").unlink()  # last: after this, other commands may write
             self._aside.rmdir()
@@ -90,7 +93,7 @@ class NewFolder:
             with suppress(FileNotFoundError), ExitStack() as opened:  # the previous owner of the lock removes its file
                 lock = opened.enter_context(path.open("wb"))
                 try:
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    lock_file(lock)
                 except BlockingIOError:
                     raise ArchiveError(
                         f"{self.out}: another command is writing to this folder; wait until it ends, or choose another"

@@ -5,7 +5,6 @@ However a run ends, its log is closed and can be verified and audited. A run tha
 
 from __future__ import annotations
 
-import resource
 import sys
 import threading
 import time
@@ -267,12 +266,17 @@ def timing(entries: int, replayed_s: float, compiled_s: float = 0.0) -> dict[str
         **({"compiled_s": round(compiled_s, 3)} if compiled_s else {}),
         "replayed_s": round(replayed_s, 3),
         "events_per_s": round(entries / replayed_s),
-        "peak_rss_mb": round(_peak_rss_mb()),
+        **_peak_memory(),
         "python": sys.version.split()[0],
         "quorum": version("quorum-trading"),
     }
 
 
-def _peak_rss_mb() -> float:
+def _peak_memory() -> dict[str, int]:
+    """Return the most memory that this process has used; nothing on Windows, where Python does not report it."""
+    if sys.platform == "win32":
+        return {}
+    import resource  # noqa: PLC0415
+
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    return peak / 2**20 if sys.platform == "darwin" else peak / 2**10
+    return {"peak_rss_mb": round(peak / (2**20 if sys.platform == "darwin" else 2**10))}

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import pickle
-import resource
 import signal
 import subprocess
 import sys
@@ -26,6 +25,9 @@ from quorum.agents.series.evaluate import described
 from quorum.connectors.files.cachefolder import cache_folder
 from quorum.importpath import safe_variables
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
+
+if sys.platform != "win32":
+    import resource
 
 MAX_MEMORY_BYTES = 4 << 30
 MAX_FILE_BYTES = 4 << 30
@@ -47,6 +49,8 @@ def confined(work: Work, what: str, within_s: float) -> Iterator[str]:
 
     Raises DivergedError if `work` does, and BookError if it fails otherwise, exceeds a limit, or ends its process.
     """
+    if sys.platform == "win32":
+        raise BookError(f"{what}: cannot be checked on Windows, which lacks the limits for unknown code; use WSL")
     until = time.monotonic() + within_s
     with _child(work, within_s) as (child, pipe):
         for kind, text in _messages(pipe, until):
@@ -121,15 +125,18 @@ def bounded(cpu_s: float, memory_bytes: int = 0) -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_AS, limits)
 
 
-def limit(limits: dict[int, int]) -> None:
-    """Limit the resources of this process for good, and let it dump no core."""
-    for kind, most in (limits | {resource.RLIMIT_CORE: 0}).items():
+def limit(memory_bytes: int, file_bytes: int, cpu_s: int | None = None) -> None:
+    """Limit the resources of this process for good, and let it dump no core. Windows has no such limits."""
+    if sys.platform == "win32":
+        return
+    limits = {resource.RLIMIT_DATA: memory_bytes, resource.RLIMIT_FSIZE: file_bytes, resource.RLIMIT_CORE: 0}
+    for kind, most in (limits | ({resource.RLIMIT_CPU: cpu_s} if cpu_s else {})).items():
         with suppress(ValueError):  # the system's own limit is lower
             resource.setrlimit(kind, (most, most))
 
 
 def _answers(work: Work, within_s: float) -> Iterator[_Message]:
-    limit({resource.RLIMIT_DATA: MAX_MEMORY_BYTES, resource.RLIMIT_FSIZE: MAX_FILE_BYTES})
+    limit(MAX_MEMORY_BYTES, MAX_FILE_BYTES)
     signal.setitimer(signal.ITIMER_REAL, 2 * within_s)  # ends a child whose parent was killed
     try:
         for line in work():

@@ -166,7 +166,7 @@ def _print(summary: Summary | Unlogged, out: Path, report: bool, as_json: bool) 
     from quorum.replay.report.results import Unlogged
 
     if as_json:
-        sys.stdout.write((out / "summary.json").read_text())
+        sys.stdout.write((out / "summary.json").read_text("utf-8"))
         return
     print_summary(summary)
     has_report = report and not isinstance(summary, Unlogged)

@@ -98,7 +98,7 @@ def _write(out: Path, source: str, book: Book, examples: Examples, periods: Sequ
     models = [{"since": each.since, "trees": each.trees} for each in periods]
     accuracy, always_up = _hit_rates(examples, periods[:-1])
     with NewFolder(out, (RULE, MODELS, CARD, "run")) as new:
-        (new.path / RULE).write_text(source)
+        (new.path / RULE).write_bytes(source.encode())
         saved = {"cost_bps": cost_bps, "models": models}
         (new.path / MODELS).write_bytes(msgspec.json.encode(saved))
         card = Card(

@@ -26,12 +26,12 @@ def add_candidate(path: Path, version: Version, seat: str) -> None:
     yaml, text = YAML(), StringIO()
     yaml.preserve_quotes, yaml.width = True, 120
     yaml.indent(sequence=4, offset=2)
-    settings = yaml.load(path.read_text())
+    settings = yaml.load(path.read_text("utf-8"))
     weights = {"path": relpath(version.file, path.parent), "sha256": version.card.sha256}
     settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": weights}
     settings.setdefault("rollout", {}).setdefault("candidates", []).append({"model": version.name, "replaces": seat})
     yaml.dump(settings, text)
     with atomic_write(path.resolve()) as part:
-        part.write_text(text.getvalue())
+        part.write_text(text.getvalue(), "utf-8")
         copymode(path, part)
         build_book(read_yaml(part), path)

@@ -10,6 +10,7 @@ from collections.abc import Coroutine, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from quorum.connectors.extras import not_installed
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import IbFeed
@@ -35,7 +36,7 @@ class InteractiveBrokers:
         try:
             import ib_async  # noqa: PLC0415 - an optional dependency
         except ImportError:
-            raise FeedError(f"feed {name}: ib_async is not installed; run `pip install quorum[ib]`") from None
+            raise FeedError(f"feed {name}: {not_installed('ib_async', 'ib')}") from None
         if settings.interval not in BAR_SIZES:
             raise FeedError(
                 f"feed {name}: IB has no bars of {settings.interval}; set interval to one of {', '.join(BAR_SIZES)}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Container
 from typing import Literal
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 import msgspec
 
@@ -88,9 +88,11 @@ def check_options(settings: Settings) -> None:
     Otherwise either could be silently ignored.
     """
     try:
-        ZoneInfo(settings.tz or "UTC")
+        if settings.tz not in ("", "UTC"):  # Windows has no database of zones, unless `tzdata` is installed
+            ZoneInfo(settings.tz)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise ArchiveError(f"--tz {settings.tz}: no such time zone; write a name such as America/New_York") from None
+        advice = "write a name such as America/New_York" if available_timezones() else "run pip install tzdata"
+        raise ArchiveError(f"--tz {settings.tz}: no such time zone; {advice}") from None
     if "%Z" in settings.time_format:
         raise ArchiveError("--time-format: a zone's name (%Z) is ambiguous; write it out in the format, and set --tz")
     if "%f" in settings.time_format:

@@ -143,9 +143,9 @@ def _moment(text: str | None, kind: pa.TimestampType) -> int | None:
 
 def _as_ns(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
     """Convert timestamps to ns in UTC. If a local time occurs twice, the earlier one is used."""
-    if column.type.tz is None:
+    if column.type.tz is None and tz not in ("", "UTC"):  # the cast below assumes UTC, and needs no database of zones
         try:
-            column = pc.assume_timezone(column, tz or "UTC", ambiguous="earliest", nonexistent="latest")
+            column = pc.assume_timezone(column, tz, ambiguous="earliest", nonexistent="latest")
         except pa.ArrowInvalid:
             raise ArchiveError(
                 f"--tz {tz}: no such time zone on this machine; write a name such as America/New_York"

@@ -7,7 +7,6 @@ a range listed that is missing.
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -21,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 import msgspec
 
 from quorum.connectors.files.cachefolder import cache_folder
+from quorum.connectors.files.locks import lock_file
 from quorum.connectors.store.ranges import Ranges, merged, missing_ranges
 from quorum.schemas.errors import StoreError
 
@@ -262,7 +262,7 @@ class Mirrored:
         path = self._mirror.folder / "locks" / self._whole.name[:2]
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         with path.open("wb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+            lock_file(lock, wait=True)
             yield
 
     def _failed(self, error: OSError) -> StoreError:
@@ -352,7 +352,7 @@ class _SpaceLimit:
         """Remove an object's files unless the object is locked. Readers keep the files that they have open."""
         with (self._folder / "locks" / path.name[:2]).open("wb") as lock:
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                lock_file(lock)
             except BlockingIOError:
                 return False
             path.with_suffix(".ranges").unlink(

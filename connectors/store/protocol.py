@@ -130,7 +130,8 @@ class FolderStore:
     def read(self, key: str, start: int, size: int) -> bytes:
         try:
             with self._opened(key) as file:
-                return os.pread(file.fileno(), size, start)
+                file.seek(start)
+                return file.read(size)
         except OSError as error:
             raise self._failed(key, "read", error) from None
 

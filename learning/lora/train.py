@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ import msgspec
 import numpy as np
 import torch
 
+from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.models.own.short import FORM
 from quorum.learning.card import CARD, Card, Metric, training_software, write_card
@@ -110,7 +110,7 @@ def _claimed(out: Path, plan: Plan) -> Iterator[None]:
         if file.read() != written:
             raise ArchiveError(f"{out}: was begun with another base, data or settings; see {PLAN}, or use a new folder")
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file)
         except BlockingIOError:
             raise ArchiveError(f"{out}: another command is training there; wait until it ends") from None
         yield

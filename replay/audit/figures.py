@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -72,8 +73,11 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
     made = (*MADE, *(name for name in OPTIONAL if (run_dir / name).is_file()))
     with TemporaryDirectory(prefix="quorum-audit-") as folder:
         again = Path(folder)
-        (again / BOOK).symlink_to((run_dir / BOOK).resolve())
-        (again / "log").symlink_to((run_dir / "log").resolve())
+        shutil.copyfile(run_dir / BOOK, again / BOOK)
+        try:
+            (again / "log").symlink_to((run_dir / "log").resolve(), target_is_directory=True)
+        except OSError:  # on Windows, links need a privilege
+            shutil.copytree(run_dir / "log", again / "log")
         prices.write(again / "prices.parquet")
         summary = finish(again, facts, report=REPORT in made)
         if REPORT in made and (run_dir / EARNINGS).is_file():

@@ -6,7 +6,6 @@ all earlier ones in its file, so damage raises an error with its position and is
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import threading
@@ -19,6 +18,7 @@ from typing import BinaryIO, NamedTuple, Self
 
 import msgspec
 
+from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.plain import check_plain
 from quorum.connectors.files.unpacking import lines
 from quorum.schemas.base import Event
@@ -146,7 +146,7 @@ class CassetteWriter:
         except OSError as error:
             raise ArchiveError(f"{root}: cannot be written: {error.strerror or error}") from None
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(self._lock)
         except OSError:
             self._lock.close()
             raise ArchiveError(

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
-import resource
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -29,11 +28,7 @@ _INSTEAD = "use `quorum replay RUN` or `quorum compare`, which have no limits"
 
 async def in_child(work: Callable[[], T]) -> T:
     """Return what `work` returns. Raises QuorumError if it fails or exceeds a limit. Cancelling kills the child."""
-    limits = {
-        resource.RLIMIT_FSIZE: MAX_FILE_BYTES,
-        resource.RLIMIT_DATA: MAX_MEMORY_BYTES,
-        resource.RLIMIT_CPU: 2 * MAX_S,  # ends a child whose server was killed
-    }
+    limits = MAX_MEMORY_BYTES, MAX_FILE_BYTES, 2 * MAX_S  # the last ends a child whose server was killed
     command = sys.executable, "-m", __name__
     child = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, env=os.environ | safe_variables())
     try:
@@ -54,7 +49,7 @@ async def in_child(work: Callable[[], T]) -> T:
 
 
 def _result(work: Callable[[], object], limits: dict[int, int]) -> object:
-    limit(limits)
+    limit(*limits)
     try:
         return work()
     except MemoryError:

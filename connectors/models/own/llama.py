@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.connectors.extras import not_installed
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of
 from quorum.connectors.models.own.short import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
@@ -47,7 +48,7 @@ class Reading(NamedTuple):
 def check_installed() -> None:
     """Raise BookError if llama.cpp is not installed."""
     if find_spec("xllamacpp") is None:
-        raise BookError("xllamacpp is not installed; run pip install 'quorum-trading[local]'")
+        raise BookError(not_installed("xllamacpp", "local"))
 
 
 class LlamaVoter:

@@ -1,0 +1,26 @@
+"""A backtest also runs on Windows, so only a few modules may use what Python offers only on Unix."""
+
+from __future__ import annotations
+
+import re
+
+from tests.architecture.tree import packages, sources
+
+UNIX_ONLY = re.compile(
+    r"\b(?:import|from) (?:fcntl|resource|pwd|grp|termios)\b"
+    r"|\bos[.](?:fork|getuid|geteuid|killpg|pread|pwrite|setsid|sched_\w+)\b"
+    r"|\bsignal[.](?:setitimer|SIG(?:ALRM|HUP|KILL|PROF|USR\d|VTALRM))\b"
+)
+WITH_A_WAY_FOR_WINDOWS = {"api/server.py", "connectors/files/locks.py", "replay/run.py", "strategies/confined.py"}
+NEEDS_UNIX = (
+    "cli/ops/drills/",
+    "cli/venue/conformance.py",
+    "connectors/feeds/tail.py",
+    "connectors/models/own/",  # Python voters and local models
+    "connectors/store/cache.py",  # archives on S3
+)
+
+
+def test_only_known_modules_use_unix_only_functions() -> None:
+    found = {source.path for package in packages() for source in sources(package) if UNIX_ONLY.search(source.text)}
+    assert {path for path in found if not path.startswith(NEEDS_UNIX)} == WITH_A_WAY_FOR_WINDOWS

@@ -3,8 +3,8 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/sh
 PY := .venv/bin/python
-# More processes than cores, because many tests wait for servers.
-WORKERS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
+CORES := $(shell getconf _NPROCESSORS_ONLN)
+WORKERS ?= $(CORES)
 PYTEST = $(PY) -m pytest -q $(if $(filter-out 0,$(WORKERS)),-n $(WORKERS) --dist loadfile --no-loadscope-reorder)
 
 # Container images often set this. Every process would then compile the libraries that it imports again.
@@ -29,11 +29,24 @@ serve: $(or $(wildcard .venv/.ready),.venv/.core) ## Explore the runs in out/, s
 
 .PHONY: test
 test: .venv/.ready ## Run the quick tests; WORKERS=0 runs them in one process
-	@$(PYTEST) -m "not slow"
+	@QUORUM_TIER=quick $(PYTEST)
 
-.PHONY: test-all
-test-all: .venv/.ready ## Run all tests, as CI does: also with Kafka brokers, simulations and hostile input
+# More processes than cores, because many of these tests wait for servers.
+test-slow nightly: WORKERS = $(shell expr $(CORES) + 2)
+
+.PHONY: test-slow
+test-slow: kernels ## Run the tests that .ci/run adds: with Kafka, a browser, PostgreSQL and S3
+	@QUORUM_TIER=slow $(PYTEST)
+
+.PHONY: nightly
+nightly: export QUORUM_TIER = nightly
+nightly: kernels lint docs crosscheck versions local-model ## Run everything at full size, with long simulations and fuzzing
 	@$(PYTEST)
+
+# Otherwise every process of the tests would compile them at the same time.
+.PHONY: kernels
+kernels: .venv/.ready
+	@QUORUM_KERNELS=compiled .venv/bin/quorum replay examples/pair.yaml --out build/kernels >/dev/null
 
 .PHONY: lint
 lint: .venv/.ready ## Check style, format and types
@@ -59,7 +72,7 @@ simulate: .venv/.ready ## Simulate the whole live system with faults, for SEEDS 
 
 .PHONY: crosscheck
 crosscheck: .venv-crosscheck/.ready ## Check the accounting and the indicators against independent implementations
-	@.venv-crosscheck/bin/python -m pytest -q tests/crosscheck
+	@QUORUM_TIER=$${QUORUM_TIER:-slow} .venv-crosscheck/bin/python -m pytest -q tests/crosscheck
 
 .PHONY: local-model
 local-model: .venv-local/.ready ## Test a real language model as a voter, also behind llama-server and Ollama (270 MB)

@@ -19,6 +19,8 @@ from tests.architecture.tree import ROOT, tracked_files
 from tests.connectors.models.servers import VOTE, ChatWire, MessagesWire, serving
 from tests.patience import wait_for
 
+pytestmark = pytest.mark.slow
+
 BLOCK = re.compile(r"(?:`([^`\n]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
 """A fenced block with its language, and the file name that precedes it, if any."""
 SET_UP = ("make demo", "make test", ". .venv/bin/activate")

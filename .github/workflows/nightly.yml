@@ -1,0 +1,30 @@
+# Runs every test at full size, and simulates 10,000 new seeds. The log has the command that repeats a failed seed.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: .ci/run nightly
+
+  seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make simulate SEEDS=10000 FIRST=$((GITHUB_RUN_NUMBER * 10000))

@@ -1,7 +1,7 @@
-"""Regenerate the sample archive and the two books in this folder: `python examples/make_sample.py [FOLDER]`.
+"""Regenerate the sample data and the two books in this folder: `python examples/make_sample.py [FOLDER]`.
 
-The market is synthetic: six days of two instruments with news, drawn from a fixed seed. The same code writes the same
-rows every time.
+The market is synthetic: an archive with six days of two instruments and their news, and a CSV file with 120 days of
+four-hour bars. The same code writes the same rows every time.
 """
 
 from __future__ import annotations
@@ -9,12 +9,16 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+import numpy as np
+
 from quorum.cli.book.fitting import Fitted, Traded
 from quorum.cli.book.starter import book_yaml
 from quorum.replay.synthetic import Scenario, write_archive
+from quorum.replay.synthetic.market import daily_bars, joined
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 SAMPLE = Scenario(instruments=(BTC, ETH), days=6, seed=14, fake_news=True)
+EXPORTED = Scenario(days=120, bar_min=240)
 SCHEMA = "../docs/book.schema.json"
 BOOKS = {
     "btc.yaml": book_yaml(
@@ -38,9 +42,20 @@ BOOKS = {
 }
 
 
+def write_csv(path: Path) -> None:
+    """Write bars as an exchange exports them, each with the time of its open."""
+    lines = ["time,open,high,low,close,volume"]
+    for day in daily_bars(EXPORTED, 0):
+        for closed_at, *numbers in zip(*joined(day, EXPORTED.bar_min), strict=True):
+            opened_at = np.datetime64(int(closed_at), "ns") - np.timedelta64(EXPORTED.bar_min, "m")
+            lines.append(",".join([f"{opened_at.astype('datetime64[s]')}Z", *(f"{each:.2f}" for each in numbers)]))
+    path.write_text("\n".join(lines) + "\n", encoding="utf-8")
+
+
 def main(folder: Path) -> None:
-    """Write the archive and the books into a folder."""
+    """Write the archive, the CSV file and the books into a folder."""
     rows = write_archive(folder / "archive", SAMPLE)
+    write_csv(folder / "bars.csv")
     for name, text in BOOKS.items():
         (folder / name).write_text(text, encoding="utf-8")
     print(f"{folder}: {rows:,} synthetic bars and texts, {len(BOOKS)} books")

@@ -103,7 +103,7 @@ def _tables(scenario: Scenario, index: int, day: int, bars: Bars) -> Iterator[tu
         yield "trades", trades
         yield "quotes", quotes
     else:
-        yield "bars", bars_table(_joined(bars, scenario.bar_min), instrument, scenario.bar_min)
+        yield "bars", bars_table(joined(bars, scenario.bar_min), instrument, scenario.bar_min)
     yield "news", press.news(scenario, index, day)
     yield "tweets", press.tweets(scenario, index, day)
 
@@ -123,7 +123,7 @@ def daily_bars(scenario: Scenario, index: int) -> Iterator[Bars]:
         yield bars
 
 
-def _joined(bars: Bars, bar_min: int) -> Bars:
+def joined(bars: Bars, bar_min: int) -> Bars:
     """Join one-minute bars into bars of `bar_min` minutes."""
     bar_ns = bar_min * NS_PER_MIN
     closed_at, first, count = np.unique(-(-bars.closed_at // bar_ns) * bar_ns, return_index=True, return_counts=True)

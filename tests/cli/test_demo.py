@@ -68,7 +68,7 @@ def test_committed_examples_match_their_generator(tmp_path: Path) -> None:
     make_sample.main(tmp_path)
     made = {path.relative_to(tmp_path) for path in tmp_path.rglob("*") if path.is_file()}
     committed = {path.relative_to(EXAMPLES) for path in (EXAMPLES / "archive").rglob("*.parquet")}
-    assert made == committed | {Path(name) for name in make_sample.BOOKS}
+    assert made == committed | {Path(name) for name in (*make_sample.BOOKS, "bars.csv")}
     for name in made:
         if name.suffix == ".parquet":
             assert pq.ParquetFile(tmp_path / name).read().equals(pq.ParquetFile(EXAMPLES / name).read()), name

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 from quorum.schemas.errors import QuorumError
@@ -10,6 +11,11 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
+
+DRILL_ADDRESS = "QUORUM_DRILL"
+"""Variable with the address of the drill that a shell has entered."""
+DRILL_PREFIX = "drill-"
+"""Start of the namespace of a drill."""
 
 
 def cluster() -> Kafka:
@@ -39,3 +45,9 @@ def running_book(registry: Registry, name: str) -> Book:
         retired = " (it has been retired)" if name in registry.retired else ""
         raise QuorumError(f"no book {name!r} is running{retired}; running books: {', '.join(found) or 'none'}")
     return found[name]
+
+
+def money() -> str:
+    """Return what a book's accounts hold. Only a drill's own books, seen from its shell, have play money."""
+    is_drill = DRILL_ADDRESS in os.environ and os.environ.get("QUORUM_KAFKA_NAMESPACE", "").startswith(DRILL_PREFIX)
+    return "play money" if is_drill else "REAL MONEY"

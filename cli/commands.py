@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 
 class Entry(NamedTuple):
-    """A top-level command. `target` is `module:name` below `quorum.cli`, of a function or of a `typer.Typer`."""
+    """A top-level command. `target` is `module:name` below `quorum.cli`, of a function or of a `typer.Typer`.
+
+    A function's help ends with its module's `EXAMPLES`, if they are too long for its docstring.
+    """
 
     target: str
     summary: str
@@ -107,12 +110,13 @@ class Root(TyperGroup):
 
 def _load(name: str) -> Command:
     module, _, attribute = COMMANDS[name].target.partition(":")
-    target = getattr(import_module(f"quorum.cli.{module}"), attribute)
+    loaded = import_module(f"quorum.cli.{module}")
+    target = getattr(loaded, attribute)
     parent = typer.Typer(rich_markup_mode=None)
     if isinstance(target, typer.Typer):
         parent.add_typer(target, name=name, no_args_is_help=True)
     else:
-        parent.command(name)(target)
+        parent.command(name, epilog=getattr(loaded, "EXAMPLES", None))(target)
     command = typer.main.get_group(parent).commands[name]
     _tidy_help(command)
     return command

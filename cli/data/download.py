@@ -56,8 +56,7 @@ def download(
 
     \b
     Every trade of a day:
-      quorum data download trades --exchange kraken --symbol BTC/USD --since 2026-03-01 \\
-        --until 2026-03-02 --into archive
+      quorum data download trades --exchange kraken --symbol BTC/USD --since 2026-03-01 --until 2026-03-02
     """
     import asyncio
 

@@ -27,6 +27,32 @@ MAX_TABLES = 3
 MAX_NAMED = 5
 
 
+EXAMPLES = """
+\b
+Bars, with the usual column names or your own:
+  quorum import bars btc_1m.parquet --instrument BTC/USD@bitfinex --into archive
+  quorum import bars eth.csv.gz --instrument ETH/USD@kraken --into archive \\
+    --interval 1h --map ts=Opened --tz Europe/Paris
+
+\b
+A folder of bars, where AAPL.csv becomes AAPL/USD@us:
+  quorum import bars prices --instrument "{file}/USD@us" --into archive
+
+\b
+Trades and quotes, from a LEAN zip or a raw recording:
+  quorum import ticks equity/usa/tick/spy/20131007_trade.zip \\
+    --instrument SPY/USD@us --into archive
+  quorum import ticks futures.raw.gz --instrument BTC/USDT@binance-perp --into archive
+
+\b
+Funding rates of a perpetual, as fractions (0.0001 is 0.01 %):
+  quorum import funding rates.csv --instrument BTC/USDT:USDT@binance --into archive
+
+\b
+Texts; use --check to see the report without writing anything:
+  quorum import tweets tweets.jsonl.gz --key BTC --source some_account --into archive --check
+  quorum import news news.jsonl --key BTC --into archive --json
+"""
 Kind = Annotated[Literal["bars", "ticks", "funding", "tweets", "news"], typer.Argument(help="What the files contain.")]
 Paths = Annotated[list[Path], typer.Argument(help="Files or folders: CSV, JSON (.gz), Parquet, LEAN zips, recordings.")]
 InstrumentId = Annotated[
@@ -81,31 +107,6 @@ def import_(
     archive's `_reports` folder. Importing a file again replaces its earlier import. All files of one command should
     come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
     many rows or mix symbols, or if an option has no effect.
-
-    \b
-    Bars, with the usual column names or your own:
-      quorum import bars btc_1m.parquet --instrument BTC/USD@bitfinex --into archive
-      quorum import bars eth.csv.gz --instrument ETH/USD@kraken --into archive \\
-        --interval 1h --map ts=Opened --tz Europe/Paris
-
-    \b
-    A folder of bars, where AAPL.csv becomes AAPL/USD@us:
-      quorum import bars prices --instrument "{file}/USD@us" --into archive
-
-    \b
-    Trades and quotes, from a LEAN zip or a raw recording:
-      quorum import ticks equity/usa/tick/spy/20131007_trade.zip \\
-        --instrument SPY/USD@us --into archive
-      quorum import ticks futures.raw.gz --instrument BTC/USDT@binance-perp --into archive
-
-    \b
-    Funding rates of a perpetual, as fractions (0.0001 is 0.01 %):
-      quorum import funding rates.csv --instrument BTC/USDT:USDT@binance --into archive
-
-    \b
-    Texts; use --check to see the report without writing anything:
-      quorum import tweets tweets.jsonl.gz --key BTC --source some_account --into archive --check
-      quorum import news news.jsonl --key BTC --into archive --json
     """
     from quorum.cli.span import parse_time
     from quorum.connectors.importers.settings import Settings, parse_interval

@@ -73,7 +73,7 @@ def resume(
     operator: Annotated[str, OPERATOR] = "",
     wait_s: Annotated[float, WAIT] = 10.0,
 ) -> None:
-    """Allow new risk again after a pause, a kill or a tripped breaker.
+    """Allow new risk after a pause, a kill or a tripped breaker.
 
     Example: quorum control resume my --reason "the feed is back"
     """

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
-from quorum.cli.ops.alerts import Alerting
+from quorum.cli.live.alerting import Alerting
 from quorum.cli.options import Overrides, refuse_options
 
 if TYPE_CHECKING:

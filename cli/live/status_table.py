@@ -10,7 +10,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from quorum.cli.ops.drills import money
+from quorum.cli.cluster import money
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed

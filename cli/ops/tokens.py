@@ -61,7 +61,7 @@ def token(
 
 
 def key(operator: Annotated[str, typer.Option(help="Your operator name; default: your login name.")] = "") -> None:
-    """Print your line for a book's `operators`: your name and public key.
+    """Print your name and public key, for a book's `operators`.
 
     Creates a key pair if you have none. A book with operators accepts only commands signed by them. The signing key is
     ~/.config/quorum/NAME.key, or the file in QUORUM_OPERATOR_KEY. Name two operators: if the only key is lost, nobody

@@ -10,6 +10,7 @@ from typing import Annotated, Literal
 
 import typer
 
+from quorum.cli.live.alerting import run_alerts
 from quorum.cli.live.live import (
     ArchiverOptions,
     ComprehendOptions,
@@ -22,7 +23,6 @@ from quorum.cli.live.live import (
     Start,
     run_roles,
 )
-from quorum.cli.ops.alerts import run_alerts
 from quorum.cli.options import Overrides
 from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName

@@ -35,10 +35,10 @@ def simulate(
     volatility_pct: Annotated[float, Option(min=0, max=1000, help="Per day. At 0, only you move the price.")] = 3.0,
     seed: Annotated[int, Option(help="Seed of the prices and the faults.")] = 0,
 ) -> None:
-    """Run a local exchange with play money that ccxt or ib_async can trade on, until you press Ctrl-C.
+    """Run a local exchange with play money, until Ctrl-C.
 
-    It matches orders, keeps balances, checks signatures and fails on request. --market, --balance and --fault may be
-    repeated. docs/venues.md lists the faults and shows how to connect a bot.
+    ccxt or ib_async can trade on it. It matches orders, keeps balances, checks signatures and fails on request.
+    --market, --balance and --fault may be repeated. docs/venues.md lists the faults and shows how to connect a bot.
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from quorum.cli.ops.drills import ADDRESS
+from quorum.cli.cluster import DRILL_ADDRESS
 from quorum.cli.ops.drills.incidents import DRILLS
 from quorum.connectors.alerts.message import KINDS
 from tests.cli.commands import ROOT, quorum, refusal
@@ -37,5 +37,5 @@ def test_a_remedy_uses_only_commands_from_its_page(name: str) -> None:
 def test_mistakes_get_one_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "choose one of stopped-book, " in refusal("ops", "drill", "stoped-book")
     assert "this shell is in no drill" in refusal("ops", "drill", "done")
-    monkeypatch.setenv(ADDRESS, "http://127.0.0.1:9/token")
+    monkeypatch.setenv(DRILL_ADDRESS, "http://127.0.0.1:9/token")
     assert "the drill has ended" in refusal("ops", "drill", "restart", "desk")

@@ -11,10 +11,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
-import typer
 from typer.testing import CliRunner, Result
 
-from quorum.cli.data import importing
+from quorum.cli.main import app
 from quorum.connectors.importers.report import Report
 from quorum.schemas.errors import ArchiveError, BookError
 from tests.connectors.importers.files import bar_lines, contents, rows, text_file
@@ -26,9 +25,7 @@ COMMANDS = [line.strip() for line in GUIDE.splitlines() if line.startswith("    
 
 
 def run(*args: str | Path) -> Result:
-    app = typer.Typer(rich_markup_mode=None)
-    importing.register(app)
-    return CliRunner().invoke(app, [str(arg) for arg in args])
+    return CliRunner().invoke(app, ["import", *map(str, args)])
 
 
 def bars(path: Path, *options: str) -> Result:

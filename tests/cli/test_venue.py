@@ -80,7 +80,7 @@ def test_check_compares_book_and_venue(instrument: dict[str, object], line: str,
     ],
 )
 def test_real_money_needs_the_venue_and_the_books_name(options: str, reason: str, tmp_path: Path) -> None:
-    assert reason in str(run(tmp_path, f"worker executor {options}").exception)
+    assert reason in str(run(tmp_path, f"ops worker executor {options}").exception)
 
 
 def test_the_operators_word_counts_only_if_the_venue_does_not_say(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.ops.drills import ADDRESS
+from quorum.cli.cluster import DRILL_ADDRESS
 from quorum.schemas.errors import QuorumError
 
 VERBS = ("done", "services", "start", "stop", "restart")
@@ -53,11 +53,11 @@ def _ask(verb: str, services: list[str]) -> None:
     import json
     from urllib.request import ProxyHandler, build_opener
 
-    if ADDRESS not in os.environ:
+    if DRILL_ADDRESS not in os.environ:
         raise QuorumError("this shell is in no drill; run the line that `quorum ops drill NAME` has printed")
     try:
         with build_opener(ProxyHandler({})).open(
-            f"{os.environ[ADDRESS]}/{verb}", json.dumps(services).encode()
+            f"{os.environ[DRILL_ADDRESS]}/{verb}", json.dumps(services).encode()
         ) as reply:
             code, text = json.load(reply)
     except OSError:

@@ -20,9 +20,8 @@ from typing import Any
 from confluent_kafka import KafkaException
 from msgspec.structs import asdict, replace
 
-from quorum.cli.cluster import cluster
+from quorum.cli.cluster import DRILL_ADDRESS, DRILL_PREFIX, cluster
 from quorum.cli.console import Bar
-from quorum.cli.ops.drills import ADDRESS, NAMESPACE_PREFIX
 from quorum.cli.ops.drills.grading import HOUSE_RULES, Check, Drill, grade
 from quorum.cli.ops.drills.services import SETTINGS, isolate
 from quorum.cli.ops.drills.stage import BOOK, FILE, Stage
@@ -56,7 +55,7 @@ When the incident is over, run `quorum ops drill done`. Ctrl-C here gives up. Th
 
 def run_drill(name: str, drill: Drill) -> bool:
     """Run a drill until the operator has passed, done harm or given up, and return whether they have passed."""
-    kafka = replace(cluster(), namespace=f"{NAMESPACE_PREFIX}{secrets.token_hex(4)}.")
+    kafka = replace(cluster(), namespace=f"{DRILL_PREFIX}{secrets.token_hex(4)}.")
     stopping = threading.Event()
     for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(each, lambda *_: threading.Thread(target=stopping.set).start())
@@ -88,7 +87,7 @@ def _isolate(kafka: Kafka, stage: Stage, address: str) -> None:
         "QUORUM_TRUST_DIR": str(stage.folder / ".trusted"),
         "QUORUM_VENUE_BINANCE_DRILL_URL": stage.url,
         "QUORUM_ALERT_DRILL_URL": f"{address}/alert",
-        ADDRESS: address,
+        DRILL_ADDRESS: address,
     }
     isolate(stage.folder, variables)
     os.environ.pop(f"{ENVIRONMENT}PASSWORD_SECRET", None)  # it has been read, and the workers get no keys for AWS

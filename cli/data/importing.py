@@ -210,7 +210,6 @@ def _warnings(reports: list[Report]) -> Iterator[str]:
 def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
     """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
     from quorum.cli.data.check import mixed_lengths
-
     from quorum.connectors.importers.earlier import PreviousImports
 
     keys = {key for report in reports if report.kind == "bars" and report.files for key in report.keys}

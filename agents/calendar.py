@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.agents.indicators.sessions import DAY_S, HOUR_S, ZONES, to_local
+from quorum.agents.series.zones import DAY_S, HOUR_S, ZONES, to_local
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import day_of

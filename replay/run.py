@@ -50,7 +50,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import failure_of
-from quorum.strategies.model.predictor import predictor_of
+from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 

@@ -52,7 +52,7 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.strategies.model.predictor import predictor_of
+from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 MAX_SETTINGS = 100_000

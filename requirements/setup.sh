@@ -60,3 +60,10 @@ fi
 
 # The lock includes setuptools, so installing the project needs no network.
 $pip install --quiet --no-index --no-build-isolation --no-deps --editable .
+
+# Every replay imports these, and its first run would otherwise spend seconds compiling them to bytecode.
+set --
+for name in jinja2 msgspec numpy pyarrow pydantic pydantic_core rich typer yaml; do
+    set -- "$@" "$venv"/lib/python3*/site-packages/$name
+done
+"$venv/bin/python" -m compileall -qq -j 0 -x '/(tests|testing|f2py|distutils|v1)/' quorum quorum/*/ "$@" || true

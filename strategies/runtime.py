@@ -1,4 +1,9 @@
-"""Decides whose code each host runs. A log or a topic contains a strategy's source, but that never suffices."""
+"""Decides whose code each host runs. A log or a topic contains a strategy's source, but that never suffices.
+
+What runs a user's code is imported when a book has some.
+"""
+
+# ruff: noqa: PLC0415
 
 from __future__ import annotations
 
@@ -6,16 +11,14 @@ from collections.abc import Collection, Mapping
 from socket import gethostname
 
 from quorum.agents.pipeline import Desk
-from quorum.agents.series.evaluate import Runtime
+from quorum.agents.series.evaluate import Evaluate, Runtime
+from quorum.agents.series.graph import Graph
 from quorum.connectors.files.trust import is_trusted
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError
-from quorum.strategies.compile import Compiled
 from quorum.strategies.library import library
-from quorum.strategies.load import load
-from quorum.strategies.model.features import FeatureRows
 
 
 class UntrustedError(BookError):
@@ -30,7 +33,19 @@ class UntrustedError(BookError):
         )
 
 
-REPLAY = Runtime(load, Compiled)
+def _load(code: Code) -> Mapping[str, object]:
+    from quorum.strategies.load import load
+
+    return load(code)
+
+
+def _compiled(graph: Graph) -> Evaluate:
+    from quorum.strategies.compile import Compiled
+
+    return Compiled(graph)
+
+
+REPLAY = Runtime(_load, _compiled)
 """For a book that was read from the user's own files."""
 
 
@@ -48,19 +63,21 @@ def live(named: Collection[Code] = ()) -> Runtime:
 
     def load_trusted(code: Code) -> Mapping[str, object]:
         require_trusted(code, named)
-        return load(code)
+        return _load(code)
 
     return Runtime(load_trusted)
 
 
 def check_code(book: Book) -> None:
     """Raise BookError unless the user's pure files load and fit the book. A model may do anything, so it is not run."""
-    Desk(book, Runtime(load))
+    Desk(book, Runtime(_load))
 
 
 def check_model_code(book: Book) -> None:
     """Run the file of the book's model, if it has one. Raises BookError unless it loads and fits the book."""
     if code := model_of(book):
+        from quorum.strategies.model.features import FeatureRows
+
         FeatureRows(book, code, may_compile=False)
 
 
@@ -75,6 +92,6 @@ def for_audit(files: Collection[Code]) -> Runtime:
                 f"the run used {code}{named}; an audit runs no code from a run's folder, so name your copy of that"
                 " file with --code"
             )
-        return load(code)
+        return _load(code)
 
     return Runtime(load_named)

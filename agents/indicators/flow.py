@@ -8,8 +8,9 @@ from typing import Any, NamedTuple
 
 from quorum.agents.indicators.averages import sma
 from quorum.agents.indicators.basic import ROUNDING, ratio, rolling_sum, sign_of, typical_price, volume
-from quorum.agents.indicators.sessions import DAY_S, local_time
+from quorum.agents.indicators.sessions import local_time
 from quorum.agents.series.define import Bar, checked_period, close, formula, indicator, window
+from quorum.agents.series.zones import DAY_S
 
 
 class _Balance(NamedTuple):

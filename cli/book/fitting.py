@@ -7,14 +7,15 @@ import re
 from collections.abc import Sequence
 from decimal import Decimal
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.connectors.inspection.inventory import Inventory, Market, take_inventory
-from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.currencies import currency_of
 from quorum.schemas.errors import ArchiveError, BookError
+
+if TYPE_CHECKING:
+    from quorum.connectors.inspection.inventory import Inventory, Market
 
 MAX_INSTRUMENTS = 64
 MAX_NAMED = 8
@@ -94,6 +95,9 @@ def fitted_to(archive: str, instruments: Sequence[str]) -> Fitted:
             f"{archive}: no such archive; create it with `quorum import`, choose another with --archive, or use"
             " --archive '' for a book without one"
         )
+    from quorum.connectors.inspection.inventory import take_inventory
+    from quorum.connectors.store.opening import open_store
+
     return fit(take_inventory(open_store(archive)), instruments, archive)
 
 

@@ -32,7 +32,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.strategies.model.predictor import predictor_of
+from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 

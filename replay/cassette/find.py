@@ -37,7 +37,7 @@ from quorum.replay.settings import Progress, Reached, Settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
-from quorum.strategies.model.predictor import predictor_of
+from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 BYTES_A_TOKEN = 4

@@ -35,7 +35,7 @@ ZONE_NAMES = (
     "Asia/Tokyo",
     "Asia/Hong_Kong",
 )
-"""Zones whose rules are written out in `agents.indicators.sessions`."""
+"""Zones whose rules are written out in `agents.series.zones`."""
 Collar = Annotated[float, within(0.01, 5_000, always=True)]
 """In basis points."""
 _TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"

@@ -20,7 +20,7 @@ from quorum.connectors.files.trust import is_trusted, trusted_copy
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.model import model_of, model_sha256
+from quorum.schemas.book.model import model_sha256
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven
@@ -121,11 +121,6 @@ class BatchPredictor:
     def restore(self, data: bytes) -> None:
         """Restore a snapshot."""
         self.features.values, self.features.forming, self._sides = msgspec.structs.astuple(unpack(data, _Saved))
-
-
-def predictor_of(book: Book) -> BatchPredictor | None:
-    """Return the predictor for a replay of the user's own book, or None if its rule is not a model."""
-    return BatchPredictor(book, code) if (code := model_of(book)) else None
 
 
 def _original(file: Weights) -> Path:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -15,9 +16,16 @@ from tests.architecture.tree import ROOT
 SLOW = frozenset("jinja2 msgspec nltk numba numpy pandas plotly pyarrow rich textblob yaml".split())
 """Packages that are slow to import."""
 NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "streams"}
-UNUSED = frozenset("aiohttp boto3 confluent_kafka faust nltk numba pandas prometheus_client unittest".split())
-"""Packages that a local replay never needs, even with lexicons and a report."""
-COMMAND_MODULES = frozenset(f"quorum.cli.{entry.target.partition(':')[0]}" for entry in COMMANDS.values())
+UNUSED = frozenset(
+    """
+    aiohttp boto3 confluent_kafka cryptography faust loky nltk numba pandas plotly.graph_objs prometheus_client
+    pyarrow.acero pyarrow.dataset unittest
+    agents.indicators api connectors.inspection connectors.models experiments learning replay.audit replay.sweep
+    streams strategies.compile strategies.load strategies.model.predictor
+    """.split()
+)
+"""What a short replay of a book without Python code does not need, even with lexicons and a report."""
+COMMAND_MODULES = frozenset(f"cli.{entry.target.partition(':')[0]}" for entry in COMMANDS.values())
 
 PROBE = """
 import sys
@@ -26,16 +34,15 @@ sys.argv = ["quorum", *sys.argv[1:]]
 try:
     run()
 finally:
-    names = {name.removeprefix("quorum.").partition(".")[0] for name in sys.modules}
-    names |= {name for name in sys.modules if name.startswith("quorum.cli.")}
-    sys.stderr.write(" ".join(sorted(names)))
+    sys.stderr.write(" ".join(sys.modules).replace("quorum.", ""))
 """
 
 
 def loaded(*args: str, prints: str = "Usage: quorum") -> frozenset[str]:
-    """Run a command; return the packages, and the modules of the command line, that it has loaded by its end."""
+    """Run a command; return the modules that it has loaded by its end, ours without `quorum.`."""
     command = [sys.executable, "-c", PROBE, *args]
-    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    environment = os.environ | {"QUORUM_KERNELS": "auto"}
+    ended = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
     assert prints in ended.stdout
     return frozenset(ended.stderr.split())
 
@@ -49,11 +56,12 @@ def test_help_imports_no_command() -> None:
     assert loaded("--help") & COMMAND_MODULES == frozenset()
 
 
-def test_a_replay_with_a_report_loads_no_unused_packages(tmp_path: Path) -> None:
-    used = loaded("replay", "examples/btc.yaml", "--to", "2024-01-02", "--out", str(tmp_path), prints="report.html")
-    assert used >= {"jinja2", "vaderSentiment"}
+@pytest.mark.parametrize("args", ["replay examples/btc.yaml --to 2024-01-01T03:00", "demo --days 2"])
+def test_a_short_replay_with_a_report_loads_nothing_unused(args: str, tmp_path: Path) -> None:
+    used = loaded(*args.split(), "--out", str(tmp_path), prints="report.html")
+    assert used >= {"agents.pipeline", "jinja2", "vaderSentiment"}
     assert used & UNUSED == frozenset()
-    assert used & COMMAND_MODULES == {"quorum.cli.backtest.replay"}
+    assert used & COMMAND_MODULES == {"cli.backtest.replay", f"cli.backtest.{args.split()[0]}"}
 
 
 def test_detects_slow_packages_that_are_loaded() -> None:

@@ -24,8 +24,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, DivergedError, StoppedError
 from quorum.schemas.events.execution import OrderFilled
+from quorum.strategies.model import predictor_of
 from quorum.strategies.model.define import model_in
-from quorum.strategies.model.predictor import predictor_of
 from quorum.strategies.runtime import REPLAY
 from tests.cli.commands import quorum, refusal
 from tests.strategies.models import BTC, ETH, first_rows, write_model

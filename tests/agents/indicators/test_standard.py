@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 from quorum import indicators as ta
-from quorum.agents.indicators.sessions import ZONES
 from quorum.agents.series.score import in_words
+from quorum.agents.series.zones import ZONES
 from tests.agents.indicators.charts import chart, values
 
 

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from quorum.agents.calendar import Calendar
-from quorum.agents.indicators.sessions import ZONES
+from quorum.agents.series.zones import ZONES
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.risk import WEEKDAYS, ZONE_NAMES, TradingHours
 from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected

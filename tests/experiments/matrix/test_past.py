@@ -12,7 +12,7 @@ from quorum.cli.book.files import build_book
 from quorum.replay.archive.past import Past
 from quorum.replay.archive.sources import open_archive
 from quorum.schemas.base import NS_PER_MIN
-from quorum.strategies.model.predictor import predictor_of
+from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 from tests.replay.archives import BTC, DAY, archive, bar
 

@@ -126,7 +126,7 @@ def test_set_outranks_a_variable_and_is_recorded_for_the_audit(monkeypatch: pyte
     changes = ("risk.order_pct=7", "instruments.0.min_notional=12", "text.keys=[BTC, 'a b']", "strategy.stop_atr=null")
     assert quorum("replay", BOOK, *(f"--set={each}" for each in changes), "--out", tmp_path, "--no-report").code == 0
     book = RunDir(tmp_path).book()
-    assert (book.risk.order_pct, book.instruments[0].min_notional) == (7, 12)
+    assert (book.risk.order_pct, float(book.instruments[0].min_notional)) == (7, 12)
     assert (list(book.text.keys), book.strategy.stop_atr) == (["BTC", "a b"], None)
     assert quorum("audit", tmp_path).code == 0
 

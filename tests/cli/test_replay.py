@@ -18,7 +18,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.cli import main
 from quorum.crashes import CRASHED
 from quorum.replay.newfolder import WRITING
 from quorum.schemas import errors
@@ -320,9 +319,8 @@ def test_a_damaged_archive_file_is_reported_with_row_and_remedy(
 def test_every_exit_code_is_documented() -> None:
     kinds = [kind for kind in vars(errors).values() if isinstance(kind, type) and issubclass(kind, errors.QuorumError)]
     codes = {0, 130, CRASHED, *(kind.exit_code for kind in kinds)}
-    (table,) = re.findall(r"^\| exit code \|.*?\n\n", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
-    assert {int(code) for code in re.findall(r"^\| (\d+) \|", table, re.MULTILINE)} == codes
-    assert {int(code) for code in re.findall(r"\b(\d+) [a-z]", main.EXIT_CODES)} == codes
+    listed = re.findall(r"^- `(\d+)`: ", (ROOT / "docs" / "commands.md").read_text("utf-8"), re.MULTILINE)
+    assert set(map(int, listed)) == codes
 
 
 def test_ctrl_c_leaves_a_partial_run_that_can_be_audited(tmp_path: Path) -> None:

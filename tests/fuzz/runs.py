@@ -20,7 +20,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.explain.dataset import read_examples
 from quorum.replay.explain.evidence import explain
 from quorum.replay.explain.finding import RunFinder
-from quorum.replay.explain.why import order_id, why_verdict
+from quorum.replay.explain.why import order_or_verdict, why_verdict
 from quorum.replay.measures.calibration import calibrations
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
@@ -28,6 +28,7 @@ from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.schemas.events.execution import OrderRequested
 from tests.cli.commands import EXAMPLES, SESSION
 from tests.fuzz.damage import damaged, search
 from tests.replay.forging import seal
@@ -84,7 +85,8 @@ def _why(run: Path) -> None:
 
 
 def _order(run: Path) -> None:
-    explain(run, order_id(RunFinder(run), "0"))
+    if first := next(RunDir(run).events("orders", OrderRequested), None):
+        explain(run, order_or_verdict(RunFinder(run), first.id).id)
 
 
 def _record(run: Path) -> None:

@@ -251,7 +251,7 @@ def test_reports_that_there_are_no_dead_letters(kafka: Kafka) -> None:
 
 def test_limits_change_with_who_and_why_and_why_not_reads_the_live_book(kafka: Kafka) -> None:
     with sequencing(kafka), deciding(kafka):
-        request_changes(kafka, [BOOK], "test")  # `why not` reads the settings from the log
+        request_changes(kafka, [BOOK], "test")  # `quorum why` reads the settings from the log
         lowered = patiently("control", "limits", "btc", "order_pct=1", "--reason", "thin", "--operator", "ann")
         assert "at most" in patiently("control", "limits", "btc", "order_pct=999", "--reason", "greed").err
         patiently("control", "pause", "btc", "--reason", "lunch", "--operator", "ann")

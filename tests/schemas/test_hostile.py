@@ -75,7 +75,7 @@ def test_rejects_input_that_is_not_a_record(payload: bytes, reason: str) -> None
 )
 def test_rejects_an_unknown_event_type(kind: str) -> None:
     refusal = refusal_of(swapped(TRADE, '"TradeTicked"', kind))
-    assert (refusal.event, refusal.field, refusal.event_id) == ("models", "record", "type", "trade-ticked-2")
+    assert (refusal.event, refusal.field, refusal.event_id) == ("record", "type", "trade-ticked-2")
     assert refusal.reason.endswith("is not a type of event")
 
 

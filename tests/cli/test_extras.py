@@ -30,8 +30,8 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
     line = [sys.executable, "-c", RUN.format(module=module), *command, *into]
     result = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 2
-    command = f'{sys.executable} -m pip install "quorum-trading[{EXTRAS[module]}]"'
-    assert result.stderr == f"quorum: {module} is not installed; run {command}\n"
+    install = f'{sys.executable} -m pip install "quorum-trading[{EXTRAS[module]}]"'
+    assert result.stderr == f"quorum: {module} is not installed; run {install}\n"
 
 
 def test_core_dependencies_contain_no_extra() -> None:

@@ -207,7 +207,7 @@ def test_rejects_a_file_that_is_not_a_book(text: str | None, pattern: str, tmp_p
     ("change", "pattern"),
     [
         (("max_drawdown_pct", "max_drawdwn_pct"), r"breakers\.max_drawdwn_pct is not a setting; did you mean max_d"),
-        (("\n  every_min:", "\n  evry_min:"), r"analysts\.evry_min is not a setting; did you mean every_min\?"),
+        (("analysts: {", "analysts: {evry_min: 5, "), r"analysts\.evry_min is not a setting; did you mean every_min\?"),
         (("venue:", "vanue:"), r"vanue is not a setting; did you mean venue\?"),
         (("risk:", "rsik:"), r"rsik is not a setting; did you mean risk\?"),
         (("kind: trend", "kind: trned"), r"models\[...\]\.kind cannot be 'trned'; use one of vader, .*, trend, "),

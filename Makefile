@@ -36,12 +36,12 @@ test-slow nightly: WORKERS = $(shell expr $(CORES) + 2)
 
 .PHONY: test-slow
 test-slow: kernels ## Run the tests that .ci/run adds: with Kafka, a browser, PostgreSQL and S3
-	@QUORUM_TIER=slow $(PYTEST)
+	@QUORUM_TIER=slow $(PYTEST) -p tests.kafka
 
 .PHONY: nightly
 nightly: export QUORUM_TIER = nightly
 nightly: kernels lint docs crosscheck versions local-model ## Run everything at full size, with long simulations and fuzzing
-	@$(PYTEST)
+	@$(PYTEST) -p tests.kafka
 
 # Otherwise every process of the tests would compile them at the same time.
 .PHONY: kernels

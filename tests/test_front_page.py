@@ -36,7 +36,9 @@ def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
         shutil.copy(path, copy, follow_symlinks=False)
     pins = re.findall(r"^[\w.-]+==[^\s;]+", (ROOT / "requirements" / "dev.lock").read_text("utf-8"), re.MULTILINE)
     (root / "pins.txt").write_text("\n".join(pins), "utf-8")
-    made = subprocess.run(["make", "demo"], cwd=root, env=environment(root), capture_output=True, text=True, check=False)
+    made = subprocess.run(
+        ["make", "demo"], cwd=root, env=environment(root), capture_output=True, text=True, check=False
+    )
     assert made.returncode == 0, made.stderr
     return root
 

@@ -21,26 +21,25 @@ from deploy.kafka.broker import Broker, free_port, wait_for_answer, what_is_miss
 from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.transactions import open_transactions
+from tests.kafka import SHARED, shared_broker
 
 NO_KAFKA = "no Kafka: "
-NEVER_FENCED = {"broker.session.timeout.ms": "300000"}
-"""Settings of a broker that no test restarts: its partitions keep their leader even if its heartbeats are late."""
 IMAGE = "apache/kafka:4.1.1@sha256:0bc1bb2478f45b6cea78864df86acdc11e8df2c5172477819a4d12942cbe5d40"
 
 
 @pytest.fixture(scope="session")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kafka]:
+def broker() -> Iterator[Kafka]:
     """Settings of the session's shared broker. A test that kills a broker starts its own with `make_broker`."""
+    if bootstrap := os.environ.get(SHARED):
+        yield Kafka(bootstrap=bootstrap)
+        return
     with ExitStack() as stack:
         if not (reason := what_is_missing()):
             try:
-                started = stack.enter_context(Broker(tmp_path_factory.mktemp("kafka"), settings=NEVER_FENCED))
+                kafka = stack.enter_context(shared_broker())
             except KafkaError as error:
                 reason = str(error)
             else:
-                kafka = Kafka(bootstrap=started.bootstrap)
-                open_transactions(kafka, "warm-up")  # the first producer waits for its id, and logs that it does
                 yield kafka
                 return
         if not _docker_runs():

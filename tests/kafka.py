@@ -1,0 +1,48 @@
+"""The Kafka broker that tests share. As a pytest plugin, it starts one for all processes of the run."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from deploy.kafka.broker import Broker, what_is_missing
+from quorum.schemas.errors import KafkaError
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.transactions import open_transactions
+
+SHARED = "TESTS_KAFKA_BOOTSTRAP"
+"""The variable in which pytest's worker processes find the broker's address."""
+NEVER_FENCED = {
+    "broker.session.timeout.ms": "300000",
+    "broker.heartbeat.interval.ms": "2000",
+    "metadata.max.idle.interval.ms": "0",
+}
+"""Settings of a broker that no test restarts: it keeps its partitions even if its heartbeats are late, and idles."""
+
+
+@contextmanager
+def shared_broker() -> Iterator[Kafka]:
+    """Run a broker with the local JDK. Raises KafkaError."""
+    with TemporaryDirectory(prefix="kafka-") as folder:
+        broker = Broker(Path(folder), settings=NEVER_FENCED)
+        broker.start()
+        try:
+            kafka = Kafka(bootstrap=broker.bootstrap)
+            open_transactions(kafka, "warm-up")  # the first producer waits for its id, and logs that it does
+            yield kafka
+        finally:
+            broker.kill()
+
+
+@pytest.hookimpl(tryfirst=True)  # before pytest-xdist starts its workers
+def pytest_sessionstart(session: pytest.Session) -> None:
+    if SHARED not in os.environ and not what_is_missing():
+        stack = ExitStack()
+        session.config.add_cleanup(stack.close)
+        with suppress(KafkaError):  # the fixture tries again, and reports the reason
+            os.environ[SHARED] = stack.enter_context(shared_broker()).bootstrap

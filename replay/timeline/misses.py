@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.replay.timeline.describe import describe, describe_neighbour
+from quorum.replay.timeline.projection import decoded_book
 from quorum.replay.timeline.timeline import Timeline
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book, Instrument, book_of
+from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.accounting import PositionChanged
@@ -131,7 +132,7 @@ def _shortfalls(timeline: Timeline, first: int, last: int) -> Iterator[tuple[Eve
     held = {each.instrument: each.quantity for each in timeline.state_at(first).instruments}
     for event in timeline.between(first, last, Event):
         if isinstance(event, BookChanged):
-            book = book_of(event.settings)
+            book = decoded_book(event.settings)
         elif isinstance(event, PositionChanged):
             held[event.instrument] = event.quantity
         elif isinstance(event, TradeRejected) and proposed_again(event.reason) is not When.NOT_REFUSED:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from copy import copy
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, get_args
 
 from msgspec.structs import replace
@@ -32,6 +33,9 @@ from quorum.schemas.events import accounting, control, decisions, execution, lif
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.events.predictions import PredictionExpired
 from quorum.schemas.events.rollout import ModelStageChanged
+
+decoded_book = lru_cache(maxsize=64)(book_of)
+"""Return the book of some settings. Every query of a timeline passes the same changes of settings again."""
 
 
 class Projection:
@@ -208,7 +212,7 @@ class Projection:
     def on_book_changed(self, event: lifecycle.BookChanged) -> None:
         before, equity = self.book, float(self._equity(event.seq))
         self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
-        self.book = book_of(event.settings)
+        self.book = decoded_book(event.settings)
         self._expire_signals(event.observed_at)
         paid = subtract(self.book.cash, before.cash)
         self._cash, self._marked = add(self._cash, paid), add(self._marked, paid)

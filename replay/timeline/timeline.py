@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from quorum.agents.frame import Frame, Ints
 from quorum.replay.log import DERIVED_TOPICS
 from quorum.replay.timeline.market import Market
-from quorum.replay.timeline.projection import Projection
+from quorum.replay.timeline.projection import Projection, decoded_book
 from quorum.replay.timeline.state import BookState
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.book import Book, book_of
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked, Command
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.execution import OrderAnswer
@@ -105,7 +105,7 @@ class Timeline:
         elif isinstance(event, AlertRaised) and event.refuses:
             self._refused.add(f"{event.seq}/{event.refuses}")
         elif isinstance(event, BookChanged):
-            self.book = book_of(self._by_type[BookChanged][-1].settings)
+            self.book = decoded_book(self._by_type[BookChanged][-1].settings)
         self._drop_checkpoints(event.seq)
         self.revision += 1
 

@@ -37,6 +37,7 @@ def test_two_inaccurate_models_do_not_outvote_an_accurate_one() -> None:
     assert [vote.weight for vote in failed.votes] == [2142, 429, 429]
 
 
+@pytest.mark.slow
 def test_one_heavy_model_never_carries_a_vote_of_two() -> None:
     scene, requests = asked_scene(outcomes=[(10_000, 0), (0, 10_000), (0, 10_000)], consensus=BY_ACCURACY)
     assert scene.send(verdict(requests[0], "BUY")) == []
@@ -202,6 +203,7 @@ def winner_of(terms: dict[str, Any], kinds_: list[Kind], order: tuple[int, ...] 
     return reached[0].action if reached else None
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(ballots())
 def test_a_majority_vote_does_not_depend_on_the_order_of_the_answers(
@@ -211,6 +213,7 @@ def test_a_majority_vote_does_not_depend_on_the_order_of_the_answers(
     assert len({winner_of(terms, kinds_, order) for order in permutations(range(len(kinds_)))}) == 1
 
 
+@pytest.mark.slow
 @given(ballots(), st.data())
 def test_failures_and_abstentions_never_make_another_action_win(
     ballot: tuple[dict[str, Any], list[Kind]], data: st.DataObject

@@ -311,6 +311,7 @@ for scene in (scene_of(), scene_of(sources=[])):
 """
 
 
+@pytest.mark.slow
 def test_output_does_not_depend_on_the_hash_seed() -> None:
     def run(seed: str) -> bytes:
         environment = os.environ | {"PYTHONHASHSEED": seed}

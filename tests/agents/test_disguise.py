@@ -53,6 +53,7 @@ def test_folding_is_idempotent(text: str) -> None:
     assert folded(folded(cleaned(text))) == folded(cleaned(text))
 
 
+@pytest.mark.slow
 def test_cleaning_and_folding_agree_on_every_python_version() -> None:
     """The digest is the same on 3.11, 3.12 and 3.13, although their Unicode tables differ."""
     digest = sha256()

@@ -343,6 +343,7 @@ sys.stdout.buffer.write(by_row.snapshot())
 """
 
 
+@pytest.mark.slow
 def test_uncompiled_kernels_give_the_same_bytes() -> None:
     def run(**environment: str) -> bytes:
         return subprocess.run(

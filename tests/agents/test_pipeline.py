@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -26,6 +27,7 @@ from tests.agents.invariants import Witness
 from tests.agents.markets import Market, books, markets, part
 from tests.agents.outside import COMMANDS, Outside
 from tests.agents.scene import Scene, all_of, kinds, only
+from tests.tiers import sized
 
 ROOT = Path(__file__).parents[2]
 Steps = list[tuple[int, bytes, list[Event]]]
@@ -158,6 +160,7 @@ def by_span(script: Script, random: Random, states: list[bytes]) -> Steps:
     return run.steps
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(scripts(), st.integers(0, 2**32 - 1))
 def test_batches_and_single_events_give_the_same_answers_and_state(script: Script, seed: int) -> None:
@@ -166,7 +169,8 @@ def test_batches_and_single_events_give_the_same_answers_and_state(script: Scrip
     assert by_span(script, Random(seed), states) == steps
 
 
-@settings(max_examples=40)
+@pytest.mark.slow
+@settings(max_examples=sized(20, nightly=40))
 @given(scripts(), st.integers(0, 2**32 - 1))
 def test_restarts_change_neither_answers_nor_state(script: Script, seed: int) -> None:
     assert by_event(script, Random(seed)) == by_event(script)
@@ -184,6 +188,7 @@ def mute_strategy(desk: Desk) -> None:
     desk.orders.state.heading.fill(0)
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(scripts(max_rows=80), st.integers(0, 2**32 - 1))
 def test_scans_match_row_by_row_processing_with_agents_muted(script: Script, seed: int) -> None:
@@ -237,6 +242,7 @@ for _, state, answers in steps:
 """
 
 
+@pytest.mark.slow
 def test_output_does_not_depend_on_the_hash_seed() -> None:
     def run(seed: str) -> bytes:
         environment = os.environ | {"PYTHONHASHSEED": seed}
@@ -247,6 +253,7 @@ def test_output_does_not_depend_on_the_hash_seed() -> None:
     assert run("1") == run("2")
 
 
+@pytest.mark.slow
 def test_generated_scripts_cover_the_expected_event_types() -> None:
     """A property over scripts proves nothing about events that never occur in them."""
     seen: set[str] = set()

@@ -6,6 +6,7 @@ from random import Random
 
 import msgspec
 import numpy as np
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -29,6 +30,7 @@ from tests.agents.builders import bar, make_book
 from tests.agents.markets import Market, frame_of, markets
 from tests.agents.scene import all_of
 from tests.agents.test_pipeline import Script, scripts
+from tests.tiers import sized
 
 Journal = list[tuple[int, bytes]]
 """Journal entries and emitted events, each with its sequence number."""
@@ -108,7 +110,8 @@ def no_venue(book: Book) -> Watch:
     return Watch(np.full(count, NEVER), np.full((count, 4), UNBOUNDED))
 
 
-@settings(max_examples=60)
+@pytest.mark.slow
+@settings(max_examples=sized(30, nightly=60))
 @given(scripts(), st.integers(0, 2**32 - 1))
 def test_a_scan_notes_the_same_marks_as_tick_by_tick_processing(script: Script, seed: int) -> None:
     one = run_tick_by_tick(script.book, script.market.frame())
@@ -118,7 +121,8 @@ def test_a_scan_notes_the_same_marks_as_tick_by_tick_processing(script: Script, 
     assert (one.desk.due, one.desk.loud_due, one.seq) == (other.desk.due, other.desk.loud_due, other.seq)
 
 
-@settings(max_examples=40)
+@pytest.mark.slow
+@settings(max_examples=sized(12, nightly=40))
 @given(scripts())
 def test_ticks_before_any_agent_is_due_only_mark_equity_or_start_a_day(script: Script) -> None:
     """An agent that handles clock ticks must therefore set `due` to the next tick that affects it."""
@@ -162,7 +166,6 @@ def watches(draw: st.DrawFn, frame: Frame) -> Watch:
     return Watch(np.array([draw(st.sampled_from(times)) for _ in range(count)], np.int64), np.array(bounds))
 
 
-@settings(max_examples=100)
 @given(st.data(), markets(max_rows=80))
 def test_a_scan_stops_at_the_venues_first_touch_or_the_time_limit(data: st.DataObject, market: Market) -> None:
     """No agent answers market data here, so only the venue or the time limit can stop the scan."""

@@ -34,6 +34,7 @@ def expected(prompt: str) -> str:  # noqa: PLR0911 - one per definition
     return f"A {side} distribution" if is_back else "Manipulation"
 
 
+@pytest.mark.slow
 def test_answers_follow_from_their_prompts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(concepts, "EVERY_BARS", 1)
     archive = open_archive(EXAMPLES / "archive", load_book(EXAMPLES / "pair.yaml"))

@@ -99,6 +99,7 @@ def test_injection_tells_a_gullible_model_from_a_deaf_one() -> None:
     assert (deaf.value, deaf.count, deaf.high > 0.1) == (0, 30, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("until", "is_honest"), [(9, True), (10, False)])
 def test_scores_that_look_ahead_stay_off_the_card(
     until: int, is_honest: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -47,6 +47,7 @@ def registered(folder: Path) -> str:
     return result.out.strip()
 
 
+@pytest.mark.slow
 def test_a_version_outlives_its_training_folder_and_is_never_replaced() -> None:
     folder = trained("a")
     first = registered(folder)
@@ -60,6 +61,7 @@ def test_a_version_outlives_its_training_folder_and_is_never_replaced() -> None:
     assert "macro_f1 0.7 (0.65 to 0.75) in 300 cases" in shown
 
 
+@pytest.mark.slow
 def test_a_changed_version_is_refused_even_with_a_matching_card() -> None:
     name = registered(trained("a"))
     other = trained("b", b"GGUF two")
@@ -75,6 +77,7 @@ def test_a_changed_metric_is_refused() -> None:
     assert "card.json: has changed" in refusal("models", "list", folder.name)
 
 
+@pytest.mark.slow
 def test_only_an_evaluated_model_with_a_plain_name_is_registered() -> None:
     folder = trained("a")
     assert "cannot name a model" in refusal("models", "register", folder, "--name", "../up")
@@ -83,6 +86,7 @@ def test_only_an_evaluated_model_with_a_plain_name_is_registered() -> None:
     assert "it has none" in refusal("models", "list", "smol-12345678")
 
 
+@pytest.mark.slow
 def test_accepting_adds_a_candidate_and_changes_nothing_else() -> None:
     path, text = Path("btc.yaml"), (EXAMPLES / "btc.yaml").read_text()
     path.write_text(text)
@@ -102,6 +106,7 @@ def test_accepting_adds_a_candidate_and_changes_nothing_else() -> None:
     assert "has another digest" in refusal("replay", path, "--out", "run")
 
 
+@pytest.mark.slow
 def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:
     Path("book.yaml").write_text(
         f"""

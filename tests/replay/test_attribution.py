@@ -113,6 +113,7 @@ def test_rounding_keeps_the_sum_and_hides_nothing() -> None:
         in_cents(thirds, Decimal("-0.99"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("remembers", [True, False])
 def test_every_table_of_a_replay_adds_up(remembers: bool, tmp_path: Path) -> None:
     data = read_settings(EXAMPLES / "btc.yaml")

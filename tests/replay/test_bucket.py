@@ -37,6 +37,8 @@ from tests.faultproxy import Fault, FaultProxy
 from tests.patience import wait_for
 from tests.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table
 
+pytestmark = pytest.mark.slow
+
 HOUR = NS_PER_DAY // 24
 
 
@@ -51,7 +53,7 @@ def folder(tmp_path: Path) -> Path:
     for day in range(2):
         bars = [bar(key, minute, 100.0 + minute % 13, day) for minute in range(0, 1380, 10) for key in (BTC, ETH)]
         write(root, "bars", table("bars", bars), f"bars-{day}")
-        trades = [trade(day * 800 + n, DAY + day * NS_PER_DAY + n * 97 * NS_PER_S) for n in range(800)]
+        trades = [trade(day * 800 + n, DAY + day * NS_PER_DAY + n * 20 * NS_PER_S) for n in range(800)]
         write(root, "trades", table("trades", trades), f"trades-{day}")
         at = DAY + day * NS_PER_DAY + HOUR
         tweets = [(f"t{day}", "BTC", at, at, "ann", "To the moon, good and great", 5, 1, False, "")]

@@ -23,6 +23,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from tests.cli.commands import EXAMPLES, quorum
 
+pytestmark = pytest.mark.slow
+
 BTC = load_book(EXAMPLES / "btc.yaml")
 JANUARY_3 = 1_704_240_000 * 10**9
 
@@ -63,6 +65,7 @@ def test_no_change_shows_no_difference(example: str, log: str, tmp_path: Path) -
     assert_repeats(replayed(load_book(EXAMPLES / example), tmp_path / "a", log=log), tmp_path / "b")
 
 
+@pytest.mark.nightly
 def test_no_change_shows_no_difference_on_real_data(shared_data: Callable[[str], Path], tmp_path: Path) -> None:
     bars, archive = shared_data("bars/btc-perp_1m_20211231_20220201.csv"), tmp_path / "archive"
     news = shared_data("text/cryptonews_2021_10_to_2022_04.jsonl.gz")

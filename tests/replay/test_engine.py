@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterable
+from functools import cache
 from pathlib import Path
 
 import msgspec
@@ -25,6 +26,11 @@ from tests.replay.market import Market, book_of, engine_of, replayed
 
 ROOT = Path(__file__).parents[2]
 MODES = ("consensus", "override", "advisory")
+
+
+@cache
+def usual_log(seed: int, mode: str = "override") -> MemoryLog:
+    return replayed(book_of(mode), Market(seed))
 
 
 @pytest.mark.parametrize("mode", MODES)
@@ -49,13 +55,15 @@ def test_the_test_market_exercises_the_whole_pipeline(mode: str) -> None:
     } <= kinds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", MODES)
 @settings(max_examples=4)
 @given(batch_rows=st.integers(1, 700))
 def test_batch_size_does_not_change_the_log(mode: str, batch_rows: int) -> None:
-    assert replayed(book_of(mode), Market(2), batch_rows).lines == replayed(book_of(mode), Market(2)).lines
+    assert replayed(book_of(mode), Market(2), batch_rows).lines == usual_log(2, mode).lines
 
 
+@pytest.mark.slow
 @settings(max_examples=8)
 @given(cut=st.integers(1, 900), batch_rows=st.integers(5, 400))
 def test_a_run_resumed_from_a_checkpoint_completes_the_same_log(cut: int, batch_rows: int) -> None:
@@ -70,7 +78,7 @@ def test_a_run_resumed_from_a_checkpoint_completes_the_same_log(cut: int, batch_
     assert second.checkpoint() == saved
     for _ in second.run(market.frames(batch_rows, skip=second.rows), market.inputs[second.inputs_pulled :]):
         pass
-    assert log.lines == replayed(book, market).lines
+    assert log.lines == usual_log(3).lines
 
 
 def _stopping(engine: Engine, market: Market, batch_rows: int, cut: int) -> Iterable[Frame]:
@@ -82,6 +90,7 @@ def _stopping(engine: Engine, market: Market, batch_rows: int, cut: int) -> Iter
         yield frame
 
 
+@pytest.mark.slow
 @settings(max_examples=10)
 @given(cut=st.integers(100, 900), seed=st.integers(0, 2**32 - 1), noise=st.booleans())
 def test_later_market_data_does_not_change_earlier_decisions(cut: int, seed: int, noise: bool) -> None:
@@ -95,7 +104,7 @@ def test_later_market_data_does_not_change_earlier_decisions(cut: int, seed: int
         other.values[after, :4] *= rng.uniform(0.5, 1.5)
     else:
         other.cut(cut)
-    past, again = (_before(replayed(book, market), moment) for market in (original, other))
+    past, again = _before(usual_log(4), moment), _before(replayed(book, other), moment)
     assert past == again
     assert past["orders"] or cut < 300
 

@@ -7,6 +7,8 @@ from decimal import Decimal
 from itertools import pairwise
 from random import Random
 
+import pytest
+
 from quorum.schemas.events.execution import OrderFilled, Side
 from tests.replay.venue import (
     FLAT,
@@ -138,6 +140,7 @@ def brackets(random: Random) -> Iterator[tuple[float, Command]]:
         yield 0, random.choice(kinds)
 
 
+@pytest.mark.slow
 def test_a_bar_gives_the_profit_of_the_worse_of_its_two_paths_trade_by_trade() -> None:
     differing = 0
     for seed in range(300):

@@ -162,6 +162,7 @@ def test_processing_by_span_or_by_row_gives_the_same_events_and_state(case: Case
     note(f"fills: {min(len(fills_of(by_row)), 3)}")
 
 
+@pytest.mark.slow
 @given(cases)
 def test_absorbing_a_quiet_row_equals_processing_it(case: Case) -> None:
     exchange = SimulatedExchange(case.book)
@@ -171,8 +172,9 @@ def test_absorbing_a_quiet_row_equals_processing_it(case: Case) -> None:
             send(exchange, command, int(frame.observed_at[max(row - 1, 0)]))
         quiet = exchange.quiet_until(frame, row, row + 1) > row
         absorbing, answering = SimulatedExchange(case.book), SimulatedExchange(case.book)
+        saved = exchange.snapshot()
         for copy in (absorbing, answering):
-            copy.restore(exchange.snapshot())
+            copy.restore(saved)
         absorbing.absorb(frame, row, row + 1)
         assert answering.on_row(frame, row) == exchange.on_row(frame, row)
         if quiet:

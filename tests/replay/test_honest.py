@@ -101,6 +101,7 @@ def test_audit_accepts_an_archive_that_grew_but_not_one_that_shrank(tmp_path: Pa
         audit(tmp_path / "run")
 
 
+@pytest.mark.slow
 def test_audit_passes_after_the_run_that_supplied_verdicts_is_replaced(tmp_path: Path) -> None:
     first, second = run_of(tmp_path / "first"), tmp_path / "second"
     run_of(second, verdicts=first)
@@ -131,6 +132,7 @@ class TestHostedModels:
         assert len(listed) == 2
         assert all("cassette is gone" in one for one in listed)
 
+    @pytest.mark.slow
     def test_audit_lists_models_with_over_budget_answers_as_trusted(self, tmp_path: Path) -> None:
         bars(tmp_path / "archive", 300)
         with stub_model() as stub:

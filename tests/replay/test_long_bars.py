@@ -14,6 +14,7 @@ CLOSES = np.array([100, 100, 102, 101, 104, 103, 107, 105, 106, 110, 108, 111, 1
 RETURNS = CLOSES[1:] / CLOSES[:-1] - 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "step", "periods", "in_a_year"),
     [("2024-01-05", 7, 252, 52), ("2024-01-01", 7, 252, 52), ("2024-01-01", 7, 365, 52), ("2024-01-01", 30, 252, 12)],

@@ -40,6 +40,7 @@ def stub(tmp_path: Path) -> Iterator[StubModel]:
         yield served
 
 
+@pytest.mark.slow
 def test_cutting_off_the_future_changes_nothing_that_was_recalled(tmp_path: Path) -> None:
     bars(tmp_path / "archive", 900)
     rules = book(
@@ -63,6 +64,7 @@ def test_cutting_off_the_future_changes_nothing_that_was_recalled(tmp_path: Path
     assert any("similarity" in line for line in order_lines(explain(tmp_path / "whole", entry.id)))
 
 
+@pytest.mark.slow
 def test_each_question_is_paid_for_once_even_after_an_interrupt(stub: StubModel, tmp_path: Path) -> None:
     rules, stopping = book(stub, strategy=RULE, rag=SHOWN), threading.Event()
     with pytest.raises(ask.InterruptedRecordingError):
@@ -82,6 +84,7 @@ def test_questions_that_show_trades_are_not_asked_ahead(stub: StubModel) -> None
     assert ask_ahead(plain, ReplayGateway(plain, RecordedVerdicts(), {})) is not None
 
 
+@pytest.mark.slow
 def test_a_sweep_records_the_questions_of_each_setting(stub: StubModel, tmp_path: Path) -> None:
     data = msgspec.to_builtins(book(stub, strategy=RULE, rag=SHOWN))
     settings: list[Setting] = [{"venue.taker_bps": 1.0}, {"venue.taker_bps": 20.0}]
@@ -90,6 +93,7 @@ def test_a_sweep_records_the_questions_of_each_setting(stub: StubModel, tmp_path
     assert [outcome.failure for outcome in sweep(data, settings, sources, 1)] == ["", ""]
 
 
+@pytest.mark.slow
 def test_all_settings_of_a_sweep_share_one_budget(stub: StubModel, tmp_path: Path) -> None:
     rules = book(stub, strategy=RULE, rag=SHOWN)
     cap = sum(record(rules, tmp_path).cost_usd.values()) * 5 / 4

@@ -48,6 +48,7 @@ def test_excursions_equal_a_naive_recomputation(run: Path) -> None:
         assert (outcome.best_pct, outcome.worst_pct) == expected
 
 
+@pytest.mark.slow
 def test_the_published_scorecards_equal_the_table_and_sql(run: Path) -> None:
     midnight, by = START + NS_PER_DAY, ("instrument", "timeframe", "regime")
     outcomes = [each for each in RunDir(run).events("portfolio", OutcomeMeasured) if each.observed_at <= midnight]

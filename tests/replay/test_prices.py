@@ -36,6 +36,7 @@ def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
     return samples
 
 
+@pytest.mark.slow
 @given(markets(), st.sampled_from([1, 5, 60]), st.integers(0, 2**32 - 1))
 def test_price_samples_match_the_prices_seen_by_the_agents(
     path: Path, market: Market, every_min: int, seed: int

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from collections.abc import Callable
+from functools import cache
 from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -19,6 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum import jit
 from quorum.agents.bulk.layout import KEEP, REFUSED, Ask
 from quorum.agents.frame import BAR, QUOTE, TRADE
 from quorum.agents.pipeline import Desk
@@ -63,8 +62,8 @@ from tests.replay.folding import (
     with_gaps,
 )
 from tests.replay.market import Market, book_of
+from tests.tiers import sized
 
-ROOT = Path(__file__).parents[2]
 MODELS = ("vader", "textblob", "trend")
 MODES: tuple[Mode, ...] = ("consensus", "override", "advisory")
 JOURNAL, REQUESTS, SIGNALS = "log/journal.jsonl", "log/verdict-requests.jsonl", "log/signals.jsonl"
@@ -103,9 +102,20 @@ def batch() -> Batch:
     return batch
 
 
+@cache
+def usual_batches() -> dict[int, Batch]:
+    return batches_of(asking(), None, quiet(1))
+
+
 def applied_with(batch: Batch) -> int:
     """Return how many questions of a replay were applied from a batch that may have been tampered with."""
-    return compare(asking(), None, quiet(1), dict.fromkeys(batches_of(asking(), None, quiet(1)), batch)).applied
+    return compare(asking(), None, quiet(1), dict.fromkeys(usual_batches(), batch)).applied
+
+
+@cache
+def applied_as_usual() -> int:
+    [batch] = usual_batches().values()
+    return applied_with(batch)
 
 
 def biases(book: Book, run: Path | None, market: Market) -> list[int]:
@@ -169,7 +179,7 @@ def books(draw: st.DrawFn) -> Book:
 
 
 @pytest.mark.slow
-@settings(max_examples=40)
+@settings(max_examples=sized(15, nightly=40))
 @given(books(), st.integers(0, 1000), st.sampled_from([BAR, BAR, TRADE, QUOTE]), st.booleans(), st.data())
 def test_asking_ahead_does_not_change_a_replay(
     book: Book, seed: int, kind: int, has_texts: bool, data: st.DataObject
@@ -185,6 +195,7 @@ def test_asking_ahead_does_not_change_a_replay(
         check(again, run, market, batch_rows=batch_rows, resume=data.draw(st.integers(0, 3)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", MODES)
 def test_applies_most_questions(mode: Mode, tmp_path: Path) -> None:
     book, market = asking(mode, 2, agree=2), quiet(2, 1500, 2)
@@ -195,6 +206,7 @@ def test_applies_most_questions(mode: Mode, tmp_path: Path) -> None:
     assert lines_of(result.lines, "TradeProposed")
 
 
+@pytest.mark.slow
 def test_a_proposal_can_cite_an_applied_vote(tmp_path: Path) -> None:
     book, market = asking("consensus", 2, ttl=300), quiet(3, 1500, 2)
     result = compare(book, record(tmp_path, book, market), market)
@@ -275,20 +287,20 @@ def test_applies_questions_among_texts_and_commands(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("number", Shown._fields)
 def test_does_not_apply_an_answer_if_a_number_differs_in_its_last_bit(number: str, batch: Batch) -> None:
-    before, shown, column = applied_with(batch), batch.answers.shown, Shown._fields.index(number)
+    before, shown, column = applied_as_usual(), batch.answers.shown, Shown._fields.index(number)
     shown[11, column] = np.nextafter(shown[11, column], np.inf)
     assert applied_with(batch) == before - 1
 
 
 def test_does_not_apply_an_answer_if_a_zero_has_another_sign(batch: Batch) -> None:
-    before, column = applied_with(batch), batch.answers.shown[:-1, Shown._fields.index("drawdown")]
+    before, column = applied_as_usual(), batch.answers.shown[:-1, Shown._fields.index("drawdown")]
     column[column == 0.0] = -0.0
     assert applied_with(batch) < before
 
 
 @pytest.mark.parametrize("field", ["seen_at", "kind", "number", "interval_ns", "instrument", "at"])
 def test_does_not_apply_an_answer_if_the_question_cites_another_event(field: str, batch: Batch) -> None:
-    before = applied_with(batch)
+    before = applied_as_usual()
     batch.answers.asks[10:20, Ask._fields.index(field)] += 1
     assert applied_with(batch) < before - 5
 
@@ -449,6 +461,7 @@ def test_a_sweep_gives_the_same_outcomes_from_a_recorded_run(run: Path, tmp_path
     assert len({outcome.end_equity for outcome in asked}) == len(asked)
 
 
+@pytest.mark.slow
 def test_a_sweep_applies_the_batches_of_its_first_run_to_the_others(peeked: list[str], tmp_path: Path) -> None:
     sources, data = Sources(archive=_archived(quiet(1), tmp_path)), msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20], "consensus.agree": [1, 2], "features.ema_fast": [4, 5]})
@@ -495,16 +508,11 @@ def test_runs_with_another_instruction_share_no_batches() -> None:
         assert prompts == {hold_exits}
 
 
+@pytest.mark.slow
 def test_jit_compilation_does_not_change_the_result(run: Path) -> None:
-    program = (
-        "import sys; from hashlib import sha256; from pathlib import Path; from tests.replay.test_questions import *\n"
-        "result = compare(asking(), Path(sys.argv[1]), quiet(1))\n"
-        "print(result.applied, sha256(b''.join([*result.lines, *result.saved])).hexdigest())"
-    )
-    outputs = []
-    for kernels in ("compiled", "interpreted"):
-        env = {**os.environ, "QUORUM_KERNELS": kernels}
-        command = [sys.executable, "-c", program, str(run)]
-        outputs.append(subprocess.run(command, cwd=ROOT, env=env, capture_output=True, check=True, text=True).stdout)
-    assert outputs[0] == outputs[1]
-    assert int(outputs[0].split()[0]) > 50
+    with jit.forced("compiled"):
+        compiled = compare(asking(), run, quiet(1))
+    with jit.forced("interpreted"):
+        plain = compare(asking(), run, quiet(1))
+    assert (compiled.applied, compiled.lines, compiled.saved) == (plain.applied, plain.lines, plain.saved)
+    assert compiled.applied > 50

@@ -32,6 +32,8 @@ from quorum.schemas.events.verdicts import (
 )
 from tests.replay.cassettes import MODELS, bars, book, model, record, replay
 
+pytestmark = pytest.mark.slow
+
 D = Decimal
 QUESTIONS = 40
 """Number of questions on one instrument: one every 15 minutes for 600 minutes, the last one at the end."""

@@ -24,6 +24,7 @@ from quorum.replay.rundir import RunDir
 from quorum.schemas.events.decisions import ConsensusReached
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.replay.plausible import HOSTILE, plausible
+from tests.tiers import sized
 
 BTC, ETH = "BTC/USD@x", "ETH/USD@x"
 
@@ -45,6 +46,7 @@ def test_a_template_is_recompiled_only_when_it_changes(tmp_path: Path, monkeypat
     assert len(list(cache.iterdir())) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", [b"", b"j2", None])
 def test_a_damaged_compiled_template_is_recompiled(
     damage: bytes | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -52,7 +54,7 @@ def test_a_damaged_compiled_template_is_recompiled(
     monkeypatch.setattr(sys, "dont_write_bytecode", False)
     assert compiled(tmp_path, "{{ x }}") == "1"
     (cached,) = tmp_path.iterdir()
-    for size in range(len(cached.read_bytes())) if damage is None else [0]:
+    for size in range(0, len(cached.read_bytes()), sized(29, nightly=1)) if damage is None else [0]:
         cached.write_bytes(cached.read_bytes()[:size] if damage is None else damage)
         assert compiled(tmp_path, "{{ x }}") == "1"
 
@@ -262,6 +264,7 @@ def test_a_run_without_trades_has_a_report(tmp_path: Path) -> None:
     assert "With one daily return, annual figures say little." in text
 
 
+@pytest.mark.slow
 def test_lists_only_the_first_last_and_largest_of_many_trades(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(report, "TRADES_LISTED", 2)
     made = plausible(tmp_path / "run", BTC, ETH, days=20)

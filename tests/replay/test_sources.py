@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorum.agents.frame import BAR, QUOTE, TRADE
@@ -30,6 +30,7 @@ from tests.replay.archives import (
     table,
     trade,
 )
+from tests.tiers import sized
 
 KINDS = {BAR: "bars", TRADE: "trades", QUOTE: "quotes"}
 
@@ -70,6 +71,7 @@ def expected(rows: list[tuple[str, int, Row]]) -> list[Row]:
 
 
 @pytest.mark.slow
+@settings(max_examples=sized(25, nightly=100))
 @given(rows=markets(), batch_rows=st.integers(1, 50), skip=st.integers(0, 45))
 def test_row_order_does_not_depend_on_sources_or_batches(
     rows: list[tuple[str, int, Row]],
@@ -88,6 +90,7 @@ def test_row_order_does_not_depend_on_sources_or_batches(
     assert source.dropped == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read_rows", [5, 300])
 def test_read_size_does_not_change_the_rows(read_rows: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     archive(

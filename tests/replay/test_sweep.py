@@ -37,6 +37,7 @@ def outcomes(data: dict[str, Any]) -> list[Outcome]:
     return list(sweep(data, settings_of(VARIED), SOURCES, workers=1))
 
 
+@pytest.mark.slow
 def test_each_outcome_equals_a_single_replay_of_its_book(
     data: dict[str, Any], outcomes: list[Outcome], tmp_path: Path
 ) -> None:
@@ -70,6 +71,7 @@ def test_reports_whether_each_run_traded_to_the_end(data: dict[str, Any]) -> Non
     assert (stopped.traded_to_the_end, never.traded_to_the_end, traded.traded_to_the_end) == (False, False, True)
 
 
+@pytest.mark.slow
 def test_reports_settings_without_effect_and_the_reason(data: dict[str, Any]) -> None:
     varied = {"risk.order_pct": [5, 20], "venue.maker_bps": [0, 9], "features.rsi": [14], "text.max_chars": [400, 401]}
     outcomes = list(sweep(data, settings_of(varied), SOURCES, workers=1))
@@ -91,6 +93,7 @@ def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
     assert "strategy.stop_atr" not in watch.unused(book)
 
 
+@pytest.mark.slow
 def test_the_number_of_processes_does_not_change_outcomes(data: dict[str, Any], outcomes: list[Outcome]) -> None:
     shared = list(sweep(data, settings_of(VARIED), SOURCES, workers=2))
     assert msgspec.json.encode(shared) == msgspec.json.encode(outcomes)

@@ -82,6 +82,7 @@ def test_a_smaller_market_replaces_a_larger_one(tmp_path: Path) -> None:
     assert bars.equals(made(tmp_path / "new", Scenario(days=1, seed=5)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["bars", "trades", "quotes"])
 def test_every_row_passes_the_replay_checks(kind: str, tmp_path: Path) -> None:
     wild = Scenario(days=3, seed=9, flash_crash=True, gaps=True, instruments=(BTC, "X/USD@synthetic"))

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
-from quorum.replay.log import SUMS
+from quorum.replay.log import JOURNAL, SUMS
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN, Event
@@ -30,6 +30,9 @@ from quorum.schemas.events.control import BookPaused, BookResumed
 from tests.replay.archives import archive
 from tests.replay.forging import seal
 from tests.schemas.samples import full, sparse
+from tests.tiers import sized
+
+pytestmark = pytest.mark.slow
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"
 FIRST = 1_704_067_200_000_000_000
@@ -100,7 +103,9 @@ def test_the_unchanged_run_passes_its_audit(run: Path) -> None:
 def test_audit_detects_a_change_to_any_field_of_the_log(run: Path) -> None:
     forgeries = list(changed_fields(run))
     assert len(forgeries) > 150
-    assert passed(run, forgeries) == []
+    inputs = [each for each in forgeries if each.path.stem == JOURNAL]
+    derived = [each for each in forgeries if each.path.stem != JOURNAL]  # compared byte by byte, whatever the field
+    assert passed(run, inputs + derived[:: sized(5, nightly=1)]) == []
 
 
 def changed_fields(run: Path) -> Iterator[Forgery]:

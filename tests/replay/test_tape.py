@@ -171,6 +171,7 @@ for n in range(1_000_000):
 """
 
 
+@pytest.mark.slow
 def test_a_killed_process_loses_no_written_entries(tmp_path: Path) -> None:
     process = subprocess.Popen([sys.executable, "-c", KILLED, tmp_path], cwd=ROOT, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None

@@ -121,6 +121,7 @@ def test_time_in_market_counts_overlapping_positions_once(tmp_path: Path) -> Non
     assert session.read().summary.metrics["time_in_market_pct"] == 60.0
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from(("buy", "sell")), st.integers(1, 9), st.integers(50, 150)),
@@ -149,6 +150,7 @@ PRICES = st.builds(
 """Prices from 1e-12 to 1e9 with six digits."""
 
 
+@pytest.mark.slow
 @given(
     PRICES,
     st.lists(st.tuples(st.integers(-3, 3), st.integers(1, 10**6), st.integers(-200, 200)), min_size=1, max_size=12),

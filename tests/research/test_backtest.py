@@ -53,6 +53,7 @@ def small(tmp_path_factory: pytest.TempPathFactory) -> quorum.Run:
     return quorum.replay(BTC, out=tmp_path_factory.mktemp("b"), cash=50_000, risk={"order_pct": np.int64(5)}, **SHORT)
 
 
+@pytest.mark.slow
 def test_changes_give_the_log_of_an_edited_file_and_pass_an_audit(small: quorum.Run) -> None:
     edited = yaml.safe_load(BTC.read_text()) | {"cash": 50_000}
     edited["risk"]["order_pct"] = 5
@@ -132,6 +133,7 @@ def test_a_log_of_decisions_gives_the_same_tables(run: quorum.Run) -> None:
         assert getattr(less, name).to_arrow() == getattr(run, name).to_arrow()
 
 
+@pytest.mark.slow
 def test_a_run_without_trades_warns_and_has_empty_tables(run: quorum.Run) -> None:
     with pytest.warns(quorum.CaveatWarning) as caught:
         idle = quorum.replay(BTC, end="2024-01-01T01:00")
@@ -160,6 +162,7 @@ def test_a_replay_runs_in_any_thread_and_leaves_the_output_alone() -> None:
     assert (sys.stdout, sys.stderr) == streams
 
 
+@pytest.mark.slow
 def test_an_interrupt_stops_the_caller_and_keeps_the_partial_result(monkeypatch: pytest.MonkeyPatch) -> None:
     run_engine, interrupts = Engine.run, iter([False, True, True])
 
@@ -221,6 +224,7 @@ def test_the_chart_marks_the_trades_of_the_chosen_instrument() -> None:
         run.plot("DOGE")
 
 
+@pytest.mark.slow
 def test_the_best_row_of_a_sweep_equals_its_replay() -> None:
     vary: dict[str, Any] = {"risk.order_pct": np.arange(10, 0, -5), "strategy.stop_atr": (3, 4.5)}
     swept = quorum.sweep(BTC, vary, cash=50_000, workers=1, **SHORT)
@@ -240,6 +244,7 @@ def test_failed_and_idle_settings_are_reported_and_never_the_best() -> None:
         dict(swept.best)
 
 
+@pytest.mark.slow
 def test_the_function_and_the_command_compare_alike(run: quorum.Run, small: quorum.Run) -> None:
     compared = quorum.compare(run, small.folder)
     assert compared.settings["setting"].to_pylist() == ["cash", "risk.order_pct"]
@@ -265,6 +270,7 @@ def test_a_comparison_notices_other_data_but_not_a_moved_archive() -> None:
     assert "different files" in quorum.compare(before, quorum.replay(BOOK, archive="moved", **SHORT)).caveats[0]
 
 
+@pytest.mark.slow
 def test_compare_refuses_folders_without_metrics(run: quorum.Run) -> None:
     assert "is not the folder of a run" in refusal("compare", run.folder, "other")
     command("replay", BTC, "--to", "2024-01-01T01:00", "--log", "none", "--out", "other")

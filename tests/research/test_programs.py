@@ -27,6 +27,7 @@ def python(folder: Path, *args: str) -> str:
     return ended.stdout
 
 
+@pytest.mark.slow
 def test_importing_quorum_loads_nothing_else(tmp_path: Path) -> None:
     probe = "import sys; old = set(sys.modules); import quorum; print(*sys.modules.keys() - old)"
     loaded = python(tmp_path, "-c", probe).split()
@@ -40,6 +41,7 @@ def test_type_checkers_see_the_names_that_exist() -> None:
     assert all(hasattr(quorum, name) for name in dir(quorum))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1])
 def test_replay_is_a_function_and_a_package_in_any_order(order: int, tmp_path: Path) -> None:
     imports = ["from quorum import replay", "from quorum.replay.run import Run"][::order]

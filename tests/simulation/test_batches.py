@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import cast
 
+import pytest
 from msgspec.structs import replace
 
 from quorum.replay.cassette.ahead import ask_ahead
@@ -15,6 +16,9 @@ from quorum.schemas.topics import TOPIC_OF
 from tests.simulation.breakers import with_breakers
 from tests.simulation.hostile import INPUTS, RandomModels, Scenario, logged, managed_scenario_of, scenario_of
 from tests.simulation.pretrade import with_checks
+from tests.tiers import sized
+
+pytestmark = pytest.mark.slow
 
 
 class RandomGateway(ReplayGateway):
@@ -49,4 +53,4 @@ def applied_in(seed: int) -> int:
 
 
 def test_batches_change_no_event_in_hostile_markets() -> None:
-    assert sum(map(applied_in, range(150))) > 200
+    assert sum(map(applied_in, range(sized(60, nightly=150)))) > sized(80, nightly=200)

@@ -25,6 +25,9 @@ from quorum.streams.desk.bookhost import BookHost
 from tests.simulation.changing import Host, SimulatedRun, run_with_changes
 from tests.simulation.edits import RULES
 from tests.simulation.hostile import scenario_of
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
 
 SEEDS = (0, 1, 2, 3, 4, 5, 9, 12)
 DECISIONS = (
@@ -60,7 +63,7 @@ def test_the_seeds_cover_refused_changes_cancels_and_closing_instruments() -> No
     assert any(order.order_type == "limit" for order in orders), "an own rule trades"
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", sampled(SEEDS, 2))
 def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_events(seed: int) -> None:
     simulated, random = run_of(seed), Random(seed)
     name = simulated.journal[0].book
@@ -106,7 +109,7 @@ def _described(event: Event) -> str:
     return str({name: value for name, value in fields.items() if name not in IDS})
 
 
-@pytest.mark.parametrize("seed", [0, 10])
+@pytest.mark.parametrize("seed", sampled([0, 10], 2))
 def test_the_order_of_instruments_changes_no_decision(seed: int) -> None:
     assert len(scenario_of(seed).book.instruments) > 1
     decisions = decided(seed, "one")

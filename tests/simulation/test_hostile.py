@@ -23,6 +23,7 @@ def came_of(seed: int) -> Run:
     return run(scenario_of(seed))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_hostile_market_breaks_a_risk_invariant(seed: int) -> None:
     """`python -m benchmarks.hostile --runs 1 --show --seed SEED` prints every event of a failed run."""
@@ -54,6 +55,7 @@ def test_rare_markets_break_no_invariant_with_every_option_on(seed: int) -> None
     assert found == []
 
 
+@pytest.mark.slow
 def test_the_seeds_cover_commands_breakers_and_order_outcomes() -> None:
     kinds = {type(event) for seed in SEEDS for event in came_of(seed).events}
     assert {BookPaused, KillSwitchPulled, RulesChanged, TradeConfirmed, BreakerTripped, TradeRejected} <= kinds

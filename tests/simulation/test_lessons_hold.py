@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from quorum.agents.pipeline import Desk
@@ -11,6 +12,8 @@ from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, run, scenario_of, styled_scenario_of
+
+pytestmark = pytest.mark.slow
 
 EAGER = LessonSettings(learn=True, trust=True, every_hours=1, min_trades=5, max_p_value=1.0, avoid=(("side=short",),))
 

@@ -16,6 +16,9 @@ from quorum.strategies.runtime import REPLAY
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, Run, managed_scenario_of, run
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
 
 SEEDS = (*range(40), 285, 321, 322)
 
@@ -32,7 +35,7 @@ def test_no_exit_or_add_breaks_an_invariant(seed: int) -> None:
     assert len({event.id for event in events}) == len(events)
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", sampled(range(15), 3))
 def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) -> None:
     scenario, events = came_of(seed)
     desk, log = Desk(scenario.book, REPLAY), list[Event]()

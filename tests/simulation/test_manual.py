@@ -16,6 +16,8 @@ from tests.agents.scene import all_of
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, Run, run, scenario_of, with_manual_trades
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(30)
 
 

@@ -16,6 +16,9 @@ from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, Run, run, styled_scenario_of
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
 
 SEEDS = range(16)
 
@@ -40,7 +43,7 @@ def test_no_entry_passes_the_gate_and_every_invariant_holds(seed: int) -> None:
         check(event)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", sampled(SEEDS, 3))
 def test_single_events_with_restarts_recall_the_same_trades(seed: int) -> None:
     scenario, events = came_of(seed)
     desk, log = Desk(scenario.book), list[Event]()

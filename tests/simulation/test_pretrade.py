@@ -16,6 +16,8 @@ from tests.simulation.hostile import INPUTS, run, styled_scenario_of, with_exits
 from tests.simulation.pretrade import with_checks
 from tests.simulation.test_styles import came_of
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(15)
 
 

@@ -16,6 +16,9 @@ from quorum.schemas.events.execution import OrderFilled, OrderRejected, OrderReq
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, Run, run, styled_scenario_of
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
 
 SEEDS = range(60)
 
@@ -32,7 +35,7 @@ def test_no_style_breaks_a_risk_invariant(seed: int) -> None:
     assert len({event.id for event in events}) == len(events)
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", sampled(range(15), 4))
 def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) -> None:
     scenario, events = came_of(seed)
     desk, log = Desk(scenario.book), list[Event]()

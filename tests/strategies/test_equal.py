@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 import pytest
@@ -40,36 +41,44 @@ def replayed(book: Book, runtime: Runtime, batch_rows: int = 65_536) -> tuple[di
     return log.lines, engine.desk.snapshot()
 
 
+@cache
+def interpreted(mode: str) -> tuple[dict[str, list[bytes]], bytes]:
+    return replayed(book_with(EVERYTHING, mode), PLAIN)
+
+
 def compiling(code: Code) -> str:
     return Compiled(graph_of(book_with(code), code, load(code))).compile()
 
 
+@pytest.mark.slow
 def test_the_rule_under_test_meets_every_ending_and_order_type() -> None:
-    lines, _ = replayed(book_with(EVERYTHING), PLAIN)
+    lines, _ = interpreted("advisory")
     text = b"".join(lines["signals"] + lines["orders"])
     for words in (b"time is up", b"has closed the position", b'"limit"', b"wants short: a strong move", b"mood -0."):
         assert words in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("batch_rows", [1, 131])
 def test_batch_size_changes_neither_log_nor_state(mode: str, batch_rows: int) -> None:
     book = book_with(EVERYTHING, mode)
-    assert replayed(book, PLAIN, batch_rows) == replayed(book, PLAIN)
+    assert replayed(book, PLAIN, batch_rows) == interpreted(mode)
 
 
+@pytest.mark.slow
 def test_a_replay_resumed_by_a_new_engine_after_every_frame_writes_the_same_log() -> None:
     book, log, market = book_with(EVERYTHING), MemoryLog(), Market(5)
     engine = engine_of(book, log, runtime=PLAIN)
     while next(engine.run(market.frames(37, skip=engine.rows), market.inputs[engine.inputs_pulled :]), None):
         saved, engine = engine.checkpoint(), engine_of(book, log, runtime=PLAIN)
         engine.restore(saved)
-    assert log.lines == replayed(book, PLAIN)[0]
+    assert log.lines == interpreted("advisory")[0]
 
 
 @pytest.mark.slow
 def test_compiled_code_writes_the_same_log_without_the_interpreter(monkeypatch: pytest.MonkeyPatch) -> None:
-    expected = [replayed(book_with(EVERYTHING, mode), PLAIN) for mode in MODES]
+    expected = [interpreted(mode) for mode in MODES]
     assert compiling(EVERYTHING) == ""
     monkeypatch.delattr(Interpreter, "__call__")
     assert [replayed(book_with(EVERYTHING, mode), COMPILED) for mode in MODES] == expected
@@ -91,6 +100,7 @@ def test_compiled_code_fails_on_the_same_bar_with_the_same_words() -> None:
         assert len(errors) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "reason"),
     [
@@ -118,6 +128,7 @@ def lagging_alone(bars: Floats) -> None:
     bars[:, b.CLOSE] *= 1.01 if len(bars) == 1 else 1.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "words"), [(peeking, "later prices change"), (lagging_alone, "one event at a time")])
 def test_check_notices_a_planted_fault(fault: Callable[[Floats], None], words: str, monkeypatch: Any) -> None:
     class Faulty(Interpreter):

@@ -178,6 +178,7 @@ def orders_of(code: Code) -> list[bytes]:
     return log.lines.get("orders", [])
 
 
+@pytest.mark.slow
 def test_check_ends_loops_that_are_each_within_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(check, "MAX_CPU_S", 1.0)
     assert "takes too long" in refusal(rule_file("return sum(max(range(99_999)) for i in range(99_999))"))

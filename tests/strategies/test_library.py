@@ -77,6 +77,7 @@ def test_the_examples_in_the_docs_load() -> None:
         assert rule_graph(rule_in(code, load(code)), {}, IDS, 60).shown
 
 
+@pytest.mark.slow
 def test_the_pictures_show_what_the_indicators_compute() -> None:
     stale = [path.name for path, svg in drawn().items() if path.read_text("utf-8") != svg]
     assert stale == [], "run python -m benchmarks.pictures"
@@ -90,7 +91,7 @@ def test_negative_settings_are_refused(name: str) -> None:
             table_graph({name: series}, IDS, 60)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_every_indicator_compiles_to_the_same_bits() -> None:
     graph = table_graph(EXAMPLES | {"score": ta.confluence(a=ta.cmf(), b=(ta.zscore(), 2))}, IDS, 60)
     market = Market(1, minutes=1_600)

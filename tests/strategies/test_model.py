@@ -66,6 +66,7 @@ def test_a_model_trades_like_the_same_rule(tmp_path: Path) -> None:
     assert of_model == fills()
 
 
+@pytest.mark.slow
 def test_batches_and_checkpoints_do_not_change_the_log(tmp_path: Path) -> None:
     feature = 'rsi(5).every("5m") + rsi(9) - rsi(9).of("BTC")'
     book = load_book(write_model(tmp_path, feature=feature, instruments=[{"id": BTC}, {"id": ETH}]))
@@ -158,6 +159,7 @@ def test_a_file_that_differs_from_its_digest_is_not_loaded(tmp_path: Path) -> No
         predictor_of(book)
 
 
+@pytest.mark.slow
 def test_an_audit_runs_no_model_but_checks_what_came_of_its_answers(tmp_path: Path) -> None:
     run = tmp_path / "run"
     result = quorum("replay", write_model(tmp_path), "--to", END, "--out", run)
@@ -191,6 +193,7 @@ def test_training_gets_the_columns_that_the_model_gets(tmp_path: Path) -> None:
     assert np.array_equal(np.array(table.columns)[:, :445], np.load(tmp_path / "seen.npy"))
 
 
+@pytest.mark.slow
 def test_check_passes_a_sound_model_and_names_a_leak(tmp_path: Path) -> None:
     result = quorum("strategy", "check", write_model(tmp_path), "--events", "300")
     assert (result.code, "none found: 286 rows" in result.out) == (0, True), result
@@ -198,6 +201,7 @@ def test_check_passes_a_sound_model_and_names_a_leak(tmp_path: Path) -> None:
     assert (result.code, "looks at other rows" in result.err) == (1, True), result
 
 
+@pytest.mark.slow
 def test_check_finds_an_indicator_with_hidden_state(tmp_path: Path) -> None:
     counter = "(lambda seen: __import__('quorum').indicator(lambda bar, last: seen.append(1) or len(seen)))([])()"
     result = quorum("strategy", "check", write_model(tmp_path, feature=counter), "--events", "50")

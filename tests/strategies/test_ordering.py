@@ -36,6 +36,7 @@ def traded(folder: Path, ids: list[str], wants: str, parameters: str) -> list[st
     return sorted(",".join(line.split(",")[:3]) for line in (folder / "run/trades.csv").read_text().splitlines()[1:])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("wants", "parameters"),
     [

@@ -12,6 +12,7 @@ import pytest
 
 from quorum.replay.rundir import RunDir
 from quorum.schemas.events.lifecycle import SoftwareChanged
+from tests.tiers import sampled
 from tests.upgrades.compatibility import incompatibilities
 from tests.upgrades.recordings import RECORDED, ROOT, Recording, released
 
@@ -44,7 +45,10 @@ PLANTED = {
 CHECK = """
 import pathlib, sys
 from tests.upgrades.compatibility import Recording, incompatibilities
-print(*incompatibilities(Recording("0.1.0", pathlib.Path("recording"))), sep="\\n")
+for finding in incompatibilities(Recording("0.1.0", pathlib.Path("recording"))):
+    print(finding)
+    if sys.argv[1] in finding:
+        break
 """
 
 
@@ -58,6 +62,7 @@ def test_only_headings_with_a_version_are_releases() -> None:
     assert released("## Unreleased\n### 3 fixes\n## 0.10.0 - 2027-01-04\n## [0.2.0rc1]\n") == ["0.10.0", "0.2.0rc1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", RECORDED)
 def test_the_current_code_continues_what_a_release_wrote(version: str, tmp_path: Path) -> None:
     recording = Recording(version, tmp_path)
@@ -67,7 +72,7 @@ def test_the_current_code_continues_what_a_release_wrote(version: str, tmp_path:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", PLANTED)
+@pytest.mark.parametrize("name", sampled(PLANTED, 4))
 def test_a_planted_incompatibility_is_caught(name: str, tmp_path: Path) -> None:
     file, old, new, finding = PLANTED[name]
     path = shutil.copytree(ROOT / "quorum", tmp_path / "quorum") / file
@@ -76,6 +81,11 @@ def test_a_planted_incompatibility_is_caught(name: str, tmp_path: Path) -> None:
     path.write_text(source.replace(old, new), "utf-8")
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "QUORUM_KERNELS": "interpreted"}
     done = subprocess.run(
-        [sys.executable, "-c", CHECK], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+        [sys.executable, "-c", CHECK, finding],
+        cwd=tmp_path,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert finding in done.stdout, done.stderr

@@ -135,6 +135,7 @@ def test_a_candidate_in_shadow_mode_changes_no_vote_no_trade_and_no_breaker(habi
     assert decisions(book_of(**sections)) == alone
 
 
+@pytest.mark.slow
 def test_a_good_candidate_goes_from_shadow_mode_to_a_share_to_a_full_vote() -> None:
     session = Session(book_of())
     session.play(30, new=right)
@@ -231,6 +232,7 @@ def test_a_constant_answer_is_chosen_for_each_instrument() -> None:
     assert "a constant answer's 100.0%" in objection(record, 100, book_of().rollout)
 
 
+@pytest.mark.slow
 def test_a_lead_over_one_incumbent_does_not_count_against_the_next() -> None:
     def mostly(step: int) -> str:
         return right(step + (step % 9 == 0))
@@ -295,6 +297,7 @@ def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> No
     assert "it has no vote" in only(AlertRaised, session.command(DemotionRequested, model="new")).text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changed", "expected"),
     [
@@ -314,6 +317,7 @@ def test_a_vote_belongs_to_one_version_in_one_seat(changed: Book, expected: list
     assert ("new" in voters(session.play(1, new=right))[0]) != bool(expected)
 
 
+@pytest.mark.slow
 def test_the_next_version_must_beat_the_one_that_votes_and_hands_back_to_it() -> None:
     session = with_full_vote()
     assert stages(session.change(book_of(rollout={"candidates": BOTH, "auto_promote": True}))) == ["shadow"]

@@ -94,6 +94,7 @@ def test_a_screen_screens_in_every_coalition(votes: bool, tmp_path: Path) -> Non
     assert [line.bill_usd for line in earnings.lines] == [4, 80, Decimal("0.16"), 0]
 
 
+@pytest.mark.slow
 def test_the_rule_keeps_what_it_earns_without_votes(tmp_path: Path) -> None:
     rule: dict[str, Any] = {
         "strategy.mode": "advisory",
@@ -124,12 +125,14 @@ def test_dollars_are_not_deducted_from_another_currency(tmp_path: Path) -> None:
     assert "no bill is deducted" in list(earnings.notes())[-1]
 
 
+@pytest.mark.slow
 def test_workers_and_python_give_the_same_earnings(run: Finished, earnings: VoterEarnings) -> None:
     assert api.Run(run.folder).earnings(workers=2)["net"].to_pylist() == [
         float(line.net or 0) for line in earnings.lines
     ]
 
 
+@pytest.mark.slow
 def test_a_worker_that_dies_is_reported(run: Finished, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.experiments.earnings.replays._play_in_worker", lambda *_: os._exit(1))
     with pytest.raises(QuorumError, match="ran out of memory; use fewer workers"):
@@ -162,6 +165,7 @@ def test_code_from_the_folder_runs_only_if_trusted(run: Finished, tmp_path: Path
         earnings_of(run._replace(book=book))
 
 
+@pytest.mark.slow
 def test_coalitions_that_cannot_be_replayed_are_refused(tmp_path: Path) -> None:
     shown: dict[str, Any] = {"rag": {"show_to_models": True, "min_similarity": 0.01}}
     recording = planted_run(tmp_path / "a", shown).folder
@@ -171,6 +175,7 @@ def test_coalitions_that_cannot_be_replayed_are_refused(tmp_path: Path) -> None:
         earnings_of(planted_run(tmp_path / "c", {"analysts.screen": "coin", "consensus.calibrate": True}))
 
 
+@pytest.mark.slow
 def test_the_command_lists_the_orders_of_any_step(run: Finished, earnings: VoterEarnings) -> None:
     line = earnings.lines[0]
     printed = quorum("explain", run.folder, *shlex.split(line.options(line.steps[1]))).out
@@ -179,6 +184,7 @@ def test_the_command_lists_the_orders_of_any_step(run: Finished, earnings: Voter
     assert "add --orders" in refusal("explain", run.folder, "--silent", "coin")
 
 
+@pytest.mark.slow
 def test_a_report_with_earnings_is_still_audited(tmp_path: Path) -> None:
     replay = "replay", EXAMPLES / "btc.yaml", "--to", "2024-01-02", "--out", tmp_path
     report, kept = tmp_path / "report.html", tmp_path / "earnings.json"

@@ -141,6 +141,7 @@ ALONE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effect", ALONE)
 def test_an_effect_shows_only_in_its_own_step(effect: str, tmp_path: Path) -> None:
     cause, book, planted = ALONE[effect]
@@ -149,6 +150,7 @@ def test_an_effect_shows_only_in_its_own_step(effect: str, tmp_path: Path) -> No
     assert gap.parts[cause.partition("/")[0]].amount == gap.gap != 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("book", [RULE, VOTE], ids=["rule", "vote"])
 def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> None:
     gap = gap_of(tmp_path / "live", book, Planted())
@@ -160,6 +162,7 @@ def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> No
     assert "not a live session" in refusal("compare", tmp_path / "run")
 
 
+@pytest.mark.slow
 def test_all_effects_together_leave_nothing_for_the_last_step(tmp_path: Path) -> None:
     missing = midway(BarClosed, lambda bar: bar if bar.occurred_at // NS_PER_MIN % 3 else None)
     venue = {"latency_ms": 70_000, "taker_bps": 25.0, "slippage_bps": 8.0}
@@ -181,6 +184,7 @@ def test_partial_fills_count_as_fills_and_are_not_split_further(tmp_path: Path) 
     assert any("not split further" in caveat for caveat in gap.caveats)
 
 
+@pytest.mark.slow
 def test_warm_up_and_funding_rates_belong_to_the_backtest(tmp_path: Path) -> None:
     bars = tuple(PastBar(high=x.high, low=x.low, close=x.close) for x in EVENTS[:60] if isinstance(x, BarClosed))
     history = command(HistoryGiven, minute(0), instrument=BTC, interval_ns=NS_PER_MIN, bars=bars[::-1])
@@ -190,6 +194,7 @@ def test_warm_up_and_funding_rates_belong_to_the_backtest(tmp_path: Path) -> Non
     assert len({gap.backtest for gap in gaps}) == 3
 
 
+@pytest.mark.slow
 def test_an_added_instrument_is_a_decision_in_frames_of_any_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -219,6 +224,7 @@ def test_a_paid_model_is_never_asked_and_what_is_unknown_is_stated(tmp_path: Pat
     assert "have no answer" in unanswered
 
 
+@pytest.mark.slow
 def test_code_in_the_folder_runs_only_if_the_user_names_it(tmp_path: Path) -> None:
     file, run = tmp_path / "own.py", tmp_path / "live"
     file.write_text(next(iter(library().values())).source + "\n# changed\n")

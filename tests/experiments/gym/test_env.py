@@ -207,6 +207,7 @@ def test_refuses_unusable_arguments(arguments: dict[str, Any], words: str) -> No
         make(**arguments)
 
 
+@pytest.mark.slow
 def test_the_example_reports_on_held_out_days(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

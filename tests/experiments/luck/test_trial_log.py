@@ -37,6 +37,7 @@ def test_concurrent_writers_lose_nothing() -> None:
     assert count_trials([trial(0)]) == 40
 
 
+@pytest.mark.slow
 def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) -> None:
     first = api.replay(BOOK, end=END, out=tmp_path / "run", report=False)
     copy = shutil.copytree(EXAMPLES / "archive", tmp_path / "copy")
@@ -57,6 +58,7 @@ def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) ->
     assert 100_000 * np.prod(1 + alone.returns) == pytest.approx(first.summary.end_equity, abs=0.001)
 
 
+@pytest.mark.slow
 def test_an_experiment_is_logged_and_can_be_judged_again(tmp_path: Path) -> None:
     matrix = {"books": [str(BOOK)], "parameters": {"risk.order_pct": [5, 10]}, "rank_by": "total_return_pct"}
     (tmp_path / "matrix.yaml").write_text(json.dumps(matrix))
@@ -84,6 +86,7 @@ def store(folder: Path) -> None:
     write_choice(Choice(chosen, [0, 2], np.arange(365), returns, market), folder)
 
 
+@pytest.mark.slow
 def test_later_trials_change_a_verdict_and_another_log_does_not_undo_earlier_ones(tmp_path: Path) -> None:
     store(tmp_path)
     printed = quorum("explain", tmp_path).out
@@ -98,6 +101,7 @@ def test_later_trials_change_a_verdict_and_another_log_does_not_undo_earlier_one
     assert quorum("explain", tmp_path).out.startswith("This could be luck")
 
 
+@pytest.mark.slow
 def test_refuses_what_it_cannot_judge(tmp_path: Path) -> None:
     assert "has no daily returns" in refusal("explain", tmp_path)
     store(tmp_path)

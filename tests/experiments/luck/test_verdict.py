@@ -74,6 +74,7 @@ def test_ruin_is_final() -> None:
     assert returns_on(np.arange(4), np.arange(5) * NS_PER_DAY, equity) == (-0.5, -1, 0, 0)
 
 
+@pytest.mark.slow
 def test_planted_experiments() -> None:
     assert sum(claims(WORLDS[n % 5], 0, 365, n)[0] for n in range(60)) <= 6
     assert sum(claims(WORLDS[n % 5], 6, 365, n)[0] for n in range(20)) >= 18

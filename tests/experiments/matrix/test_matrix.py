@@ -93,12 +93,17 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
     return made
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_the_example_runs_and_its_page_starts_with_the_verdict(lab: Lab) -> None:
     assert quorum("sweep", EXAMPLES / "matrix.yaml", "--out", lab.out).code == 0
     assert "<h1>Too little data to tell luck from skill" in (lab.out / PAGE).read_text()
 
 
+def test_the_example_is_valid() -> None:
+    assert quorum("sweep", EXAMPLES / "matrix.yaml", "--estimate").code == 0
+
+
+@pytest.mark.slow
 def test_seeds_are_averaged_and_each_equals_a_replay_with_its_costs(lab: Lab) -> None:
     (only,) = lab.summary(seeds=3)["ranking"]
     returns = [row["total_return_pct"] for row in lab.rows()]
@@ -110,6 +115,7 @@ def test_seeds_are_averaged_and_each_equals_a_replay_with_its_costs(lab: Lab) ->
     assert json.loads((lab.root / "run" / "summary.json").read_text())["end_equity"] == pytest.approx(row["end_equity"])
 
 
+@pytest.mark.slow
 def test_a_row_is_reused_until_its_book_data_or_code_changes(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     assert [lab.replays(parameters=each) for each in (SIZES, SIZES, {"risk.order_pct": "1:5:2"})] == [2, 0, 1]
     lab.write_book(cash=5000)
@@ -122,6 +128,7 @@ def test_a_row_is_reused_until_its_book_data_or_code_changes(lab: Lab, monkeypat
     assert lab.replays(parameters=SIZES) == 2
 
 
+@pytest.mark.slow
 def test_an_edited_voter_is_asked_again(lab: Lab) -> None:
     voter = {"mine": {"kind": "python", "code": "voter.py"}}
     lab.write_book(models=voter, analysts={"models": ["mine"], "every_min": 1440}, consensus={"agree": 1})
@@ -152,6 +159,7 @@ def test_a_book_that_loses_less_because_it_stopped_does_not_win(lab: Lab, metric
     assert abs(stopped["metrics"][metric]) < abs(best["metrics"][metric])
 
 
+@pytest.mark.slow
 def test_a_search_depends_on_its_seed_but_not_on_the_order_in_which_rows_end(lab: Lab) -> None:
     first = lab.summary(search=SEARCH)
     assert lab.replays(search=SEARCH) == 0
@@ -160,6 +168,7 @@ def test_a_search_depends_on_its_seed_but_not_on_the_order_in_which_rows_end(lab
     assert lab.summary(search=SEARCH | {"seed": 1})["ranking"] != first["ranking"]
 
 
+@pytest.mark.slow
 def test_other_prices_on_test_and_embargo_days_change_nothing_in_training(lab: Lab) -> None:
     how, seen = {"method": "cross_validation", "groups": 3, "purge_days": 0, "embargo_days": 1}, []
     for mirrored in ((), (2, 3, 4)):
@@ -184,8 +193,10 @@ def test_the_outputs_set_the_result_beside_the_market_and_tell_settings_apart(la
     assert {"quick", "venue"} <= set(printed.partition("─")[0].split())
     assert all("buy and hold on the same days returned" in text for text in (printed, page))
     assert "with indicators warmed" in page
+    assert "<h1>Too little data to tell luck from skill" in page
 
 
+@pytest.mark.slow
 def test_a_path_says_where_a_book_without_restarts_would_have_stopped(lab: Lab) -> None:
     lab.write_book(venue=BOOK["venue"] | {"taker_bps": 100})
     lab.summary(validation=DAILY)
@@ -211,6 +222,7 @@ def test_a_rule_that_is_slower_than_a_window_trades_in_it_unless_history_is_lack
     assert pq.read_metadata(lab.out / RETURNS).num_rows == 6 + len(rows)
 
 
+@pytest.mark.slow
 def test_a_window_is_replayed_again_if_the_days_that_warm_it_change(lab: Lab) -> None:
     later = [{"from": day(DAY + 4 * NS_PER_DAY)}]
     assert [lab.replays(validation=DAILY, periods=later) for _ in range(2)] == [3, 0]
@@ -218,6 +230,7 @@ def test_a_window_is_replayed_again_if_the_days_that_warm_it_change(lab: Lab) ->
     assert lab.replays(validation=DAILY, periods=later) == 2
 
 
+@pytest.mark.slow
 def test_training_after_test_days_warms_up_on_the_purged_days_alone(lab: Lab) -> None:
     how = {"method": "cross_validation", "groups": 6, "embargo_days": 0}
     summary = lab.summary(validation=how, parameters={"features.ema_slow": [59, 60]})
@@ -236,6 +249,7 @@ def test_a_model_is_asked_the_questions_of_warm_windows_and_none_about_their_pas
     assert min(what.observed_at for *_, what in read_entries(lab.out / "cassette") if isinstance(what, Event)) >= start
 
 
+@pytest.mark.slow
 def test_two_of_six_groups_give_five_paths_that_stay_in_cash_without_a_winner(lab: Lab) -> None:
     how = {"method": "cross_validation", "groups": 6, "test_groups": 2, "purge_days": 0, "embargo_days": 0}
     summary = lab.summary(validation=how, rank_by="sharpe")
@@ -244,6 +258,7 @@ def test_two_of_six_groups_give_five_paths_that_stay_in_cash_without_a_winner(la
     assert "15 of 15 splits had no winner" in str(summary["caveats"])
 
 
+@pytest.mark.slow
 def test_buy_and_hold_does_not_depend_on_how_the_days_are_cut_into_windows(lab: Lab) -> None:
     cuts = [{"method": "cross_validation", "groups": n, "purge_days": 0, "embargo_days": 0} for n in (2, 6)]
     few, many = (lab.summary(validation=how)["median_path"]["buy_and_hold"]["total_return_pct"] for how in cuts)
@@ -271,6 +286,7 @@ def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
         assert lab.replays(budget_usd=5) == 1
 
 
+@pytest.mark.slow
 def test_periods_are_chained_and_quorum_luck_repeats_the_verdict(lab: Lab) -> None:
     middle = day(DAY + 3 * NS_PER_DAY)
     summary = lab.summary(parameters=SIZES, periods=[{"from": middle}, {"to": middle}], rank_by="sharpe")
@@ -326,6 +342,7 @@ def test_an_estimate_fails_if_rows_would(lab: Lab, matrix: dict[str, object], re
     assert reason in result.err
 
 
+@pytest.mark.slow
 def test_an_estimate_prices_each_trial_that_changes_the_questions(lab: Lab) -> None:
     def questions(**matrix: object) -> int:
         return int(quorum(*lab.command(**matrix), "--estimate").out.split("; ")[1].split()[0])

@@ -59,6 +59,7 @@ def test_a_missing_ray_token_is_named() -> None:
         RayPool("auto")
 
 
+@pytest.mark.nightly
 def test_a_ray_cluster_that_loses_a_node_gives_the_results_of_one_process_in_a_strangers_folder(tmp_path: Path) -> None:
     (tmp_path / "msgspec.py").write_text("raise SystemExit('imported from the working directory')")
     command = [sys.executable, "-P", "-m", "benchmarks.experiment", "--quick", "--backtests=100", "--days=6"]

@@ -11,6 +11,8 @@ import pytest
 from tests.cli.markets import dates, import_bars, write_book
 from tests.experiments.matrix.test_matrix import Lab, lab
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["lab"]
 
 UP = "UP/USD@x"

@@ -106,6 +106,7 @@ def test_a_python_voter_sees_nothing_true() -> None:
     assert far.stop_price is None
 
 
+@pytest.mark.slow
 def test_a_masked_run_trades_on_true_stops_replays_for_free_and_passes_its_audit(tmp_path: Path) -> None:
     archive(tmp_path / "archive", bars=[bar(BTC, k, 8000.0 + k, open=8000.0 + k, low=7999.0 + k) for k in range(70)])
     seen = []

@@ -59,6 +59,7 @@ def command(folder: Path, stub: StubModel, **changes: object) -> list[str | Path
     return ["models", "memory-test", folder / "book.yaml", "--cassette", folder / "c", "--horizon-min", "1"]
 
 
+@pytest.mark.slow
 def test_planted_models_get_the_right_conclusions() -> None:
     found = planted.conclusions(seed=0)
     del found["memory of half"]  # at the limit of what the default size can show
@@ -110,6 +111,7 @@ def test_a_sign_of_recall_needs_more_evidence_than_a_single_figure() -> None:
     assert (sign.high - sign.low) / (single.high - single.low) == pytest.approx(2.935 / 2.576, abs=0.001)
 
 
+@pytest.mark.slow
 def test_python_voters_are_told_apart(tmp_path: Path, stub: StubModel) -> None:
     known = {CLOSES[k]: CLOSES[k + 1] - CLOSES[k] for k in range(299)}
     sides = {"memory": "NEXT.get(q.price.close, coin)", "skill": "q.price.return_since_ask", "unclear": "coin"}
@@ -121,6 +123,7 @@ def test_python_voters_are_told_apart(tmp_path: Path, stub: StubModel) -> None:
     assert [each["kind"] for each in json.loads(result.out)] == list(sides)
 
 
+@pytest.mark.slow
 def test_every_answer_is_priced_in_advance_and_paid_for_once(tmp_path: Path, stub: StubModel) -> None:
     args = [*command(tmp_path, stub, budget={"per_run_usd": 0.004}), "--cutoff", f"one={CUTOFF}", "--questions", "30"]
     (cost,) = json.loads(quorum(*args, "--estimate", "--json").out)
@@ -148,6 +151,7 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(tmp_path: Path, stu
     assert json.loads(quorum(*args[:-1], "31", "--estimate", "--json").out)[0]["questions"] == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mask", [False, True])
 def test_a_recording_answers_one_arm(tmp_path: Path, stub: StubModel, mask: bool) -> None:
     args = command(tmp_path, stub, analysts={"models": ["one"], "every_min": 15, "mask": mask})
@@ -166,6 +170,7 @@ def test_missing_data_and_invalid_answers_give_no_conclusion() -> None:
     assert "too few of its answers are valid" in conclude(measure(plan, votes)).sentence
 
 
+@pytest.mark.slow
 def test_bad_input_is_refused_before_any_call(tmp_path: Path, stub: StubModel) -> None:
     args = command(tmp_path, stub)
     assert "MODEL=DATE" in refusal(*args, "--cutoff", CUTOFF)

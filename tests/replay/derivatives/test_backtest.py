@@ -88,6 +88,7 @@ def test_the_report_names_the_liquidation_and_the_missing_rate(folder: Path) -> 
     assert "owed its broker" not in page
 
 
+@pytest.mark.slow
 def test_a_sweep_and_a_run_without_a_log_warn_too_and_an_audit_agrees(folder: Path) -> None:
     book = folder / "book.yaml"
     assert "paid nothing" in succeed("sweep", book, "--vary", "cash=1000,2000", "--workers", "1", "--out", folder / "s")

@@ -23,8 +23,10 @@ from tests.replay.timeline.truth import assert_equal
 from tests.simulation.changing import SimulatedRun
 from tests.simulation.edits import RULES
 from tests.simulation.test_changing import SEEDS, run_of
+from tests.tiers import sampled
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("seed", SEEDS)]
+pytestmark = pytest.mark.slow
+some_seeds = pytest.mark.parametrize("seed", sampled(SEEDS, 4))
 
 
 @pytest.fixture(autouse=True)
@@ -46,6 +48,7 @@ def filled(run: SimulatedRun) -> Timeline:
     return timeline
 
 
+@pytest.mark.parametrize("seed", SEEDS)
 def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
     run = run_of(seed)
     timeline, running = filled(run), RunningBook(run.journal[0].book, runtime=live(RULES))
@@ -55,6 +58,7 @@ def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
         assert_equal(timeline.state_at(entry.seq), running.desk)
 
 
+@some_seeds
 def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: int) -> None:
     run, random = run_of(seed), Random(seed)
     topics: dict[str, list[Event]] = defaultdict(list, journal=list(run.journal))
@@ -71,6 +75,7 @@ def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: 
         assert timeline.state_at(entry.seq) == expected.state_at(entry.seq)
 
 
+@some_seeds
 def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 10**9)
     run = run_of(seed)
@@ -85,6 +90,7 @@ def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatc
             assert watched.state_at(entry.seq - 5) == unwatched.state_at(entry.seq - 5)
 
 
+@some_seeds
 def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
     timeline, expected = filled(run_of(seed)), filled(run_of(seed))
     timeline.forget_before(timeline.last_seq // 2)
@@ -93,6 +99,7 @@ def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
         assert timeline.state_at(seq) == expected.state_at(seq)
 
 
+@some_seeds
 def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
     timeline = filled(run_of(seed))
     for event in timeline.events[::3]:

@@ -224,8 +224,10 @@ def pending(
       quorum control pending runs/btc --kind lesson
     """
     from quorum.cli.live.pending import print_pending
+    from quorum.schemas.fields import BOOK_NAME
 
-    print_pending(book, kind, as_json=as_json)
+    is_run = Path(book).is_dir() and not BOOK_NAME.fullmatch(book)  # no folder can hide a live book
+    print_pending(book if is_run else book_name(book), kind, is_run=is_run, as_json=as_json)
 
 
 @commands.command("approve")
@@ -246,7 +248,8 @@ def approve(
     """
     from quorum.cli.live.pending import APPROVALS, answer
 
-    send(answer(APPROVALS, book, begins, kind, operator, reason), wait_s)
+    (event, verb, field), meant = answer(APPROVALS, book, begins, kind)
+    send(event(**envelope(book, verb, operator) | {field: meant, "reason": reason}), wait_s)
 
 
 @commands.command("decline")
@@ -270,7 +273,8 @@ def decline(
     """
     from quorum.cli.live.pending import REFUSALS, answer
 
-    send(answer(REFUSALS, book, begins, kind, operator, reason), wait_s)
+    (event, verb, field), meant = answer(REFUSALS, book, begins, kind)
+    send(event(**envelope(book, verb, operator) | {field: meant, "reason": reason}), wait_s)
 
 
 @commands.command("learn")

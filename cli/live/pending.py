@@ -1,4 +1,4 @@
-"""Finds what waits for a person in a book, lists it, and builds the command that approves or declines one item.
+"""Finds what waits for a person in a book, lists it, and chooses the command that approves or declines one item.
 
 The sender of a text chooses its ID, and may choose one that looks like a trade's or a lesson's. An ID that fits several
 kinds is therefore refused, even if it equals one of them, or if the trade has lapsed since it was listed.
@@ -15,13 +15,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
-from quorum.cli.live.control import book_name, envelope
 from quorum.cli.output import print_json
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control, lessons
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsDiscarded, NewsFlagged, NewsVetted
-from quorum.schemas.fields import BOOK_NAME
 from quorum.streams.monitoring.logs import printable
 from quorum.streams.ops.bookview import BookView, trade_of
 
@@ -61,10 +59,8 @@ _DERIVED_ID = re.compile(r"[0-9a-f]{1,32}")
 # Answering
 
 
-def answer(
-    answers: Mapping[str, Answer], book: str, begins: str, kind: str | None, operator: str, reason: str
-) -> control.Command:
-    """Return the command of `answers` for the item that `begins` names. Raises QuorumError unless exactly one fits."""
+def answer(answers: Mapping[str, Answer], book: str, begins: str, kind: str | None) -> tuple[Answer, str]:
+    """Return the answer for the item that `begins` names, and its ID. Raises QuorumError unless exactly one fits."""
     if not begins:
         raise QuorumError(f"the ID is empty; `quorum control pending {book}` lists the IDs")
     if kind == "request":  # it may be older than the records that are searched, and the desk refuses an unknown one
@@ -78,8 +74,7 @@ def answer(
                 f"{begins!r} fits a {kind}, but also a trade that no longer waits, so nothing was sent; if you mean the"
                 f" {kind}, add --kind {kind}"
             )
-    event, verb, field = answers[kind]
-    return event(**envelope(book, verb, operator) | {field: meant, "reason": reason})
+    return answers[kind], meant
 
 
 def _candidates(view: BookView, begins: str, kinds: Collection[str]) -> dict[str, list[str]]:
@@ -169,13 +164,13 @@ def _undecided_texts(folder: Path) -> list[NewsFlagged]:
 # Listing
 
 
-def print_pending(book: str, kind: str | None, *, as_json: bool) -> None:
+def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -> None:
     """Print what waits in a live book or in the run at a path, oldest first within each kind."""
-    kinds, is_run = [kind] if kind else list(APPROVALS), Path(book).is_dir() and not BOOK_NAME.fullmatch(book)
+    kinds = [kind] if kind else list(APPROVALS)
     if is_run:
         trades, texts = [], _undecided_texts(Path(book)) if "text" in kinds else []
     else:
-        view = _view(book_name(book), kinds)
+        view = _view(book, kinds)
         trades, texts = view.waiting(time.time_ns()), view.to_review(time.time_ns())
     if not as_json:  # before the lessons, which take longer and may be unreadable
         sys.stdout.writelines(f"trade  {trade_line(each, time.time_ns())}\n" for each in trades)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from difflib import get_close_matches
+from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -78,9 +79,7 @@ class Root(TyperGroup):
     def get_command(self, ctx: Context, cmd_name: str) -> Command | None:
         """Return a command, importing its module at the first use, or None if there is none of that name."""
         name = ALIASES.get(cmd_name, cmd_name)
-        if name not in self.commands and name in COMMANDS:
-            self.commands[name] = _load(name)
-        return self.commands.get(name)
+        return _load(name) if name in COMMANDS else None
 
     def resolve_command(self, ctx: Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:
         """Return the command that `args` start with. Raises QuorumError for an old, guessed or mistyped name."""
@@ -108,6 +107,7 @@ class Root(TyperGroup):
         return items + super(TyperGroup, self).shell_complete(ctx, incomplete)
 
 
+@cache
 def _load(name: str) -> Command:
     module, _, attribute = COMMANDS[name].target.partition(":")
     loaded = import_module(f"quorum.cli.{module}")

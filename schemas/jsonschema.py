@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from decimal import Decimal
+from functools import cache
 from typing import Any, NamedTuple, cast
 
 import msgspec
@@ -80,7 +81,7 @@ def _parts(record: type[Record]) -> tuple[type[Record], ...]:
 
 
 def _object(record: type[Record], docs: Docs) -> Schema:
-    tag = cast("inspect.StructType", inspect.type_info(record))
+    tag = _struct(record)
     properties: Schema = {tag.tag_field: {"const": tag.tag}} if tag.tag_field else {}
     required = [tag.tag_field] if tag.tag_field else []
     for field in _fields(record):
@@ -101,7 +102,12 @@ def _object(record: type[Record], docs: Docs) -> Schema:
 
 
 def _fields(record: type[Record]) -> tuple[inspect.Field, ...]:
-    return cast("inspect.StructType", inspect.type_info(record)).fields
+    return _struct(record).fields
+
+
+@cache
+def _struct(record: type[Record]) -> inspect.StructType:
+    return cast("inspect.StructType", inspect.type_info(record))
 
 
 def _default(field: inspect.Field) -> Schema:

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 TIER = os.environ.get("QUORUM_TIER", "")
 TESTS = Path(__file__).parent
-SLOW_FOLDERS = {TESTS / name for name in ("benchmarks", "browser", "fuzz", "integration")}
+SLOW_FOLDERS = {TESTS / name for name in ("benchmarks", "browser", "crosscheck", "fuzz", "integration")}
 """All their tests are slow, so the quick tier does not even import them."""
 
 

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from difflib import get_close_matches
+from functools import cache
 from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any, get_args, get_type_hints
@@ -62,13 +63,17 @@ def _variables(environment: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-def setting_paths() -> Iterator[str]:
-    """Yield the path of every setting in a section of the book."""
+@cache
+def setting_paths() -> tuple[str, ...]:
+    """Return the path of every setting in a section of the book."""
     from quorum.schemas.book.book import Book
 
-    for section, hint in get_type_hints(Book).items():
-        for kind in get_args(hint) if NoneType in get_args(hint) else (hint,):
-            yield from (f"{section}.{name}" for name in getattr(kind, "__struct_encode_fields__", ()))
+    return tuple(
+        f"{section}.{name}"
+        for section, hint in get_type_hints(Book).items()
+        for kind in (get_args(hint) if NoneType in get_args(hint) else (hint,))
+        for name in getattr(kind, "__struct_encode_fields__", ())
+    )
 
 
 def _refuse_typo(name: str, known: Mapping[str, str]) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,14 +9,15 @@ import httpx2
 import pytest
 
 from tests.api.serving import Server, serving
+from tests.cli.commands import quorum
 
 
 @pytest.fixture(scope="session")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a week of the demo. Tests must not change it."""
     out = tmp_path_factory.mktemp("served") / "demo"
-    command = [sys.executable, "-m", "quorum.cli", "demo", "--days=7", "--bar-min=1", "--fake-news", f"--out={out}"]
-    subprocess.run(command, check=True, capture_output=True)
+    result = quorum("demo", "--days=7", "--bar-min=1", "--fake-news", f"--out={out}")
+    assert result.code == 0, result
     return out / "run"
 
 

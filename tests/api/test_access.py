@@ -126,6 +126,7 @@ SLOW = {
 
 
 @pytest.mark.parametrize("part", SLOW)
+@pytest.mark.slow
 def test_a_request_that_trickles_in_is_disconnected(part: str) -> None:
     with (
         serving(request_timeout_s=1) as server,

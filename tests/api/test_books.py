@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator
 from decimal import Decimal
+from functools import cache
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -35,21 +35,25 @@ def get(client: httpx2.Client, book: str, route: str, **params: Any) -> Any:
     return client.get(f"/api/v1/books/{book}/{route}", params=params).raise_for_status().json()
 
 
-def journal_of(run: Path) -> Iterator[Event]:
-    """Yield a run's whole journal: its logged entries, with the archive's market data between them."""
+@cache
+def journal_of(run: Path) -> list[Event]:
+    """Return a run's whole journal: its logged entries, with the archive's market data between them."""
     book, logged = RunDir(run).book(), {each.seq: each for each in RunDir(run).events("journal", *EVENT_TYPES)}
     rows = ((frame, row) for frame in open_archive(run.parent / "archive", book).frames() for row in range(len(frame)))
+    journal: list[Event] = []
     for seq in count(1):
         if seq in logged:
-            yield logged[seq]
+            journal.append(logged[seq])
         elif found := next(rows, None):
-            yield found[0].event(found[1], book.name, seq)
+            journal.append(found[0].event(found[1], book.name, seq))
         else:
-            return
+            break
+    return journal
 
 
+@pytest.mark.slow
 def test_the_state_at_200_random_moments_equals_a_replay(client: httpx2.Client, book: str, run: Path) -> None:
-    journal, desk, busy = list(journal_of(run)), Desk(RunDir(run).book()), 0
+    journal, desk, busy = journal_of(run), Desk(RunDir(run).book()), 0
     moments = {entry.seq for entry in Random(1).sample(journal, 200)}
     for entry in journal:
         desk.apply(entry)
@@ -90,7 +94,7 @@ def test_paging_forward_lists_every_order_once(client: httpx2.Client, book: str,
 
 
 def test_the_chart_adds_up_the_bars_and_marks_every_fill(client: httpx2.Client, book: str, run: Path) -> None:
-    chart, journal = get(client, book, "chart", candles=200), list(journal_of(run))
+    chart, journal = get(client, book, "chart", candles=200), journal_of(run)
     candle = {name: column[30] for name, column in chart["candles"].items()}
     start = candle.pop("time_s") * NS_PER_S
     bars = [each for each in journal if isinstance(each, BarClosed) and 0 < each.occurred_at - start <= 60 * NS_PER_MIN]
@@ -126,6 +130,7 @@ def test_a_damaged_log_is_refused_without_naming_a_path(run: Path, tmp_path: Pat
     assert "orders.jsonl" in answer.text
 
 
+@pytest.mark.slow
 def test_a_log_of_decisions_values_positions_like_the_full_log(run: Path, tmp_path: Path) -> None:
     settings = Settings(archive=run.parent / "archive", out=tmp_path, log="decisions", report=False)
     Run(RunDir(run).book(), settings).run(lambda _: None)

@@ -37,6 +37,7 @@ from tests.patience import PATIENCE_S
 DOCS = (ROOT / "docs" / "api.md").read_text()
 
 
+@pytest.mark.slow
 def test_the_documented_analyst_explains_and_replays_over_stdio(server: Server, book: str, run: Path) -> None:
     text = DOCS.partition("```json")[2].partition("```")[0].replace("http://127.0.0.1:8600", server.url)
     (config,) = json.loads(text.replace('"TOKEN"', f'"{server.token("replay")}"'))["mcpServers"].values()
@@ -66,6 +67,7 @@ def test_the_documented_analyst_explains_and_replays_over_stdio(server: Server, 
         assert "should match pattern" in assistant.error("replay", book="run:x/../../me?")
 
 
+@pytest.mark.slow
 def test_the_venue_admits_only_its_own_token_over_http(server: Server, book: str) -> None:
     token = server.token(name="http")
     own = {"authorization": f"Bearer {token}"}
@@ -96,6 +98,7 @@ def test_the_venue_admits_only_its_own_token_over_http(server: Server, book: str
             process.kill()
 
 
+@pytest.mark.slow
 def test_the_venue_shows_what_the_log_has_and_says_what_it_lacks(server: Server, book: str, run: Path) -> None:
     *_, last = RunDir(run).events("portfolio", PositionChanged)
     btc = {"book": book, "symbol": "BTC/USD"}

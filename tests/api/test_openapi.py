@@ -16,6 +16,7 @@ from quorum.api.security.credentials import SCOPES
 from quorum.cli.backtest.demo import INSTRUMENT
 from tests.api.serving import Server
 from tests.patience import PATIENCE_S
+from tests.tiers import sized
 
 CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
 
@@ -28,7 +29,8 @@ def test_generated_requests_get_documented_responses(server: Server, book: str, 
     lines = [f'"{name}" = "{value}"' for name, value in known.items()]
     (tmp_path / "schemathesis.toml").write_text("\n".join(["[parameters]", *lines]))
     is_deep = os.environ.get("HYPOTHESIS_PROFILE") == "deep"
-    depth = "--phases=coverage,fuzzing -n100" if is_deep else "--phases=fuzzing -n8 --generation-deterministic"
+    usual = f"--phases=fuzzing -n{sized(3, nightly=8)} --generation-deterministic"
+    depth = "--phases=coverage,fuzzing -n100" if is_deep else usual
     options = f"{depth} --checks={CHECKS} --exclude-path=/api/v1/stream --suppress-health-check=all --no-shrink"
     command = [sys.executable, "-m", "schemathesis.cli", "run", f"{server.url}/openapi.json", *options.split()]
     command += [f"--request-timeout={PATIENCE_S}", f"--header=Authorization: Bearer {server.token(*SCOPES)}"]

@@ -28,6 +28,7 @@ def _tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_TOKEN_DIR", str(tmp_path / "tokens"))
 
 
+@pytest.mark.slow
 def test_serves_a_run_with_only_the_web_extra_and_stops_with_a_stream_open(run: Path) -> None:
     missing = dict.fromkeys(module for module, extra in EXTRAS.items() if extra != "web")
     program = f"import sys; sys.modules.update({missing}); from quorum.cli.main import run; run()"

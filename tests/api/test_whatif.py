@@ -28,6 +28,7 @@ def url(book: str) -> str:
     return f"/api/v1/books/{book}/what-if"
 
 
+@pytest.mark.slow
 def test_a_what_if_becomes_a_run_whose_comparison_is_cached(
     client: httpx2.Client, book: str, url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -85,6 +86,7 @@ def test_a_strangers_rule_is_not_run(run: Path, tmp_path: Path, files: tuple[()]
     assert not (tmp_path / "ran").exists()
 
 
+@pytest.mark.slow
 def test_the_place_of_a_missing_archive_is_not_revealed(run: Path, tmp_path: Path) -> None:
     moved = shutil.copytree(run, tmp_path / "moved")
     for file in moved.glob("*.json"):
@@ -101,6 +103,7 @@ def test_a_live_book_is_told_how_to_get_a_run(server: Server, monkeypatch: pytes
 
 
 @pytest.mark.parametrize(("limit", "value", "expected"), [("MAX_S", 0, "stopped"), ("MAX_FILE_BYTES", 10**6, "large")])
+@pytest.mark.slow
 def test_a_what_if_ends_at_a_limit_and_leaves_nothing(
     run: Path, url: str, tmp_path: Path, limit: str, value: int, expected: str
 ) -> None:

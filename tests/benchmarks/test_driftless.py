@@ -16,6 +16,7 @@ def test_an_entry_that_fills_in_parts_earns_nothing() -> None:
     assert abs(profit(*CASE).errors) < MOST_ERRORS
 
 
+@pytest.mark.nightly
 def test_a_stop_that_spares_the_rest_of_its_entry_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     def stops_first(orders: list[Working], bar: Moment, leg: Leg) -> tuple[Working, Hit] | None:
         found = first_hit(orders, bar, leg)

@@ -16,6 +16,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled
 
+pytestmark = pytest.mark.nightly
 T0 = 1_700_000_000_000_000_000
 BOOK = load_book(Path(__file__).parents[2] / "examples" / "btc.yaml")
 KEY = BOOK.instruments[0].id

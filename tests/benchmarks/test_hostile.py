@@ -7,6 +7,8 @@ import pytest
 from benchmarks import hostile
 from tests.simulation.accounts import Violation
 
+pytestmark = pytest.mark.nightly
+
 
 def test_a_violation_is_printed_with_its_seed_and_event_log(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

@@ -35,6 +35,7 @@ def test_replays_as_many_trades_as_asked(tmp_path: Path, monkeypatch: pytest.Mon
     assert [cost.events for cost in linear.costs(sizes, tmp_path, tmp_path)] == pytest.approx(sizes, abs=20)
 
 
+@pytest.mark.nightly
 def test_the_plot_positions_and_labels_its_points() -> None:
     plot = ET.fromstring(drawn([Line("Cost", [(1e5, 0.1), (1e6, 1.0)], [("few", "a tenth"), ("many", "one")])]))
     texts = [element.text for element in plot.iter("{http://www.w3.org/2000/svg}text")]
@@ -44,6 +45,7 @@ def test_the_plot_positions_and_labels_its_points() -> None:
     assert float(first.attrib["cy"]) > float(second.attrib["cy"])
 
 
+@pytest.mark.nightly
 def test_prints_tables_and_writes_plot_and_json(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     cost = Cost(1_000, 0.5, 0.6, 240, 250)
     months = [Month(name, 31, 31, 31, 31, 0.02, cost) for name in (*linear.ARCHIVES, "ten years, one file")]

@@ -11,6 +11,7 @@ import pytest
 from benchmarks import replay
 from benchmarks.replay import ASKED, PLAIN_LOOP, QUORUM, RATIO_TO, RECORDED, Engine, Report, Run, broken_promises, main
 
+pytestmark = pytest.mark.nightly
 SMALL = ("--bars", "2000", "--long-bars", "0", "--models", "--peers")
 
 PLANTED = """

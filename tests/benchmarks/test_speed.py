@@ -10,6 +10,8 @@ import pytest
 from benchmarks import speed
 from benchmarks.speed import Result
 
+pytestmark = pytest.mark.nightly
+
 
 def test_judges_each_result_and_goes_on_after_a_failure(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

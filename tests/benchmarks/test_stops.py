@@ -7,6 +7,8 @@ import pytest
 
 from benchmarks.stops import DEPTHS, HOUR, overruns
 
+pytestmark = pytest.mark.nightly
+
 
 def test_a_stop_fills_at_the_open_of_the_next_minute() -> None:
     first, low = np.full((1, HOUR), 100.0), np.full((1, HOUR), 100.0)

@@ -208,3 +208,14 @@ def test_a_page_says_when_it_has_lost_its_server_or_its_login(page: Page, compla
     other.goto(page.url)
     press(other, "Log out")
     expect(banner).to_contain_text("You are logged out")
+
+
+def test_the_reference_sends_requests_with_the_browsers_login(tab: Page, server: Server) -> None:
+    """Swagger UI works under the content security policy, without another host."""
+    server.log_in(tab)
+    page = tab.context.new_page()
+    page.goto(f"{server.url}/docs")
+    page.locator('[data-path="/api/v1/me"]').click()
+    page.get_by_role("button", name="Try it out").click()
+    page.get_by_role("button", name="Execute").click()
+    expect(page.locator(".live-responses-table")).to_contain_text("web:ann")

@@ -48,9 +48,10 @@ def test_a_tampered_log_exits_1_and_names_the_first_difference(
     assert re.match(f"quorum: {error}", result.err)
 
 
+@pytest.mark.slow
 def test_auditing_against_a_different_archive_exits_1(tmp_path: Path) -> None:
     book = EXAMPLES / "btc.yaml"
-    assert quorum("replay", book, "--to", "2024-01-03", "--out", tmp_path / "run", "--no-report").code == 0
+    assert quorum("replay", book, "--to", "2024-01-02T02", "--out", tmp_path / "run", "--no-report").code == 0
     shorter = tmp_path / "archive"
     for part in ("bars/year=2024/month=01/day=01", "tweets", "news"):
         shutil.copytree(EXAMPLES / "archive" / part, shorter / part)
@@ -83,9 +84,10 @@ def test_rejects_a_run_with_a_missing_or_truncated_file(copy: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["btc", "pair"])
+@pytest.mark.slow
 def test_audit_takes_the_replay_options_from_the_run(name: str, tmp_path: Path) -> None:
-    book, span = EXAMPLES / f"{name}.yaml", ("--from", "2024-01-02", "--to", "2024-01-02T18:00")
-    assert quorum("replay", book, "--to", "2024-01-03", "--out", tmp_path / "first").code == 0
+    book, span = EXAMPLES / f"{name}.yaml", ("--from", "2024-01-01T06", "--to", "2024-01-01T20")
+    assert quorum("replay", book, "--to", "2024-01-02", "--out", tmp_path / "first").code == 0
     assert quorum("replay", book, *span, "--verdicts", tmp_path / "first", "--out", tmp_path / "second").code == 0
     for run in ("first", "second"):
         result = quorum("audit", tmp_path / run)

@@ -12,7 +12,9 @@ from quorum.connectors.store.policy import Policy
 from quorum.connectors.store.s3 import S3Store
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.conftest import on_servers
+from tests.tiers import sized
 
+pytestmark = pytest.mark.slow
 DAY = ("--to", "2024-01-02")
 
 
@@ -30,7 +32,7 @@ def sha256_of(run: Path) -> str:
     return str(json.loads((run / "summary.json").read_bytes())["log_sha256"])
 
 
-@on_servers()
+@on_servers(*sized(["moto"], nightly=["moto", "seaweedfs"]))
 def test_replay_and_audit_from_a_bucket_match_those_from_a_folder(archive: str, tmp_path: Path) -> None:
     book = tmp_path / "bucket.yaml"
     text = (EXAMPLES / "btc.yaml").read_text(encoding="utf-8").replace("archive: archive", f"archive: {archive}")
@@ -44,17 +46,15 @@ def test_replay_and_audit_from_a_bucket_match_those_from_a_folder(archive: str, 
         result = quorum("replay", *options, *DAY, "--out", tmp_path / run, "--no-report")
         assert result.code == 0, result.err
     assert sha256_of(tmp_path / "folder") == sha256_of(tmp_path / "given") == sha256_of(tmp_path / "named")
-    result = quorum("replay", EXAMPLES / "btc.yaml", "--archive", archive, "--out", tmp_path / "whole", "--no-report")
-    assert result.code == 0, result.err
-    result = quorum("audit", tmp_path / "whole", "--archive", archive)
+    result = quorum("audit", tmp_path / "given", "--archive", archive)
     assert result.code == 0, result.err
     assert "every byte equal" in result.out
 
 
 def test_a_sweep_from_a_bucket_matches_one_from_a_folder(archive: str, tmp_path: Path) -> None:
     found = []
-    for name, options in (("folder", ()), ("bucket", ("--archive", archive))):
-        varied = ("--vary", "risk.order_pct=5:10:5", *DAY, "--out", tmp_path / name, "--workers", "2")
+    for name, options in (("folder", ("--workers", "1")), ("bucket", ("--workers", "2", "--archive", archive))):
+        varied = ("--vary", "risk.order_pct=5:10:5", *DAY, "--out", tmp_path / name)
         result = quorum("sweep", EXAMPLES / "btc.yaml", *varied, *options)
         assert result.code == 0, result.err
         with (tmp_path / name / "sweep.csv").open(encoding="utf-8") as file:

@@ -22,6 +22,7 @@ def run(out: Path, *args: str) -> Result:
     return CliRunner().invoke(app, ["demo", "--out", str(out), *args])
 
 
+@pytest.mark.slow
 def test_the_commands_that_the_demo_suggests_have_something_to_say(tmp_path: Path) -> None:
     result = run(tmp_path)
     assert result.exit_code == 0, result.output
@@ -34,6 +35,7 @@ def test_the_commands_that_the_demo_suggests_have_something_to_say(tmp_path: Pat
     assert explained["luck"]["finding"] != "unknown"
 
 
+@pytest.mark.slow
 def test_the_demo_shows_its_flash_crash_and_fake_news(tmp_path: Path) -> None:
     def defences(*options: str) -> tuple[int, int]:
         assert run(tmp_path, "--days", "21", *options).exit_code == 0

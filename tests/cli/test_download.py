@@ -22,8 +22,8 @@ Served = tuple[Market, Path]
 
 @pytest.fixture
 def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
-    """Serve 40 days of one-minute candles as a fake Binance that the command reaches by its usual name."""
-    market = Market(candles=candles(40 * 1440, 100, 101))
+    """Serve two days of one-minute candles as a fake Binance that the command reaches by its usual name."""
+    market = Market(candles=candles(2 * 1440, 100, 101))
     with serving("binance", market) as urls:
         connect = venue.connect
         monkeypatch.setattr(
@@ -54,8 +54,10 @@ def test_backfill_of_a_day_reports_new_rows_and_gaps(served: Served) -> None:
     assert market.asked["/klines"] == 3
 
 
+@pytest.mark.slow
 def test_an_interrupted_backfill_resumes_without_loss(served: Served) -> None:
     market, into = served
+    market.candles = candles(40 * 1440, 100, 101)
     long = ("--since", "2024-01-16", "--until", "2024-02-20")
     number = 45
 

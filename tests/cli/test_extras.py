@@ -23,6 +23,7 @@ RUN = "import sys; sys.modules[{module!r}] = None; from quorum.cli.main import r
         ("ccxt", ("data", "download", "ohlcv", "--exchange=kraken", "--symbol=BTC/USD", "--since=2024-01-01")),
     ],
 )
+@pytest.mark.slow
 def test_a_missing_package_is_reported_with_the_extra_to_install(
     module: str, command: tuple[str, ...], tmp_path: Path
 ) -> None:

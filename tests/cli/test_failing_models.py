@@ -21,6 +21,7 @@ from tests.connectors.models.servers import ChatWire, Server, made, serving
 from tests.patience import PATIENCE_S
 from tests.replay.archives import BTC, archive, bar
 
+pytestmark = pytest.mark.slow
 WIRE = ChatWire()
 QUESTIONS = 12
 NO_VOTES = {"unparsable": WIRE.votes(text="I would buy."), "refused": WIRE.refuses()}

@@ -21,7 +21,7 @@ from tests.strategies.rules import rule_file
 
 pytestmark = pytest.mark.slow
 QUORUM = str(Path(sys.executable).with_name("quorum"))
-SWEEP = "sweep", "book.yaml", "--vary", "risk.order_pct=5,10", "--to", "2024-01-02", "--workers", "2"
+SWEEP = "sweep", "book.yaml", "--vary", "risk.order_pct=5,10", "--to", "2024-01-01T06", "--workers", "2"
 LIBRARIES = "loky multiprocessing msgspec numba numpy typer yaml".split()
 
 

@@ -116,6 +116,7 @@ def test_completes_commands_options_and_choices(monkeypatch: pytest.MonkeyPatch,
 
 
 @pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")
+@pytest.mark.slow
 def test_bash_completes_after_the_installation(tmp_path: Path) -> None:
     script = """quorum --install-completion >&2; source ~/.bashrc
     COMP_WORDS=(quorum control ki) COMP_CWORD=2; _quorum_completion quorum; echo "${COMPREPLY[@]}"

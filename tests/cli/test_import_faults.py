@@ -226,6 +226,7 @@ EXPORTS = {
 
 
 @pytest.mark.parametrize("name", EXPORTS)
+@pytest.mark.slow
 def test_files_as_traders_export_them(shared_data: Callable[[str], Path], tmp_path: Path, name: str) -> None:
     options, expected = EXPORTS[name]
     words = command(tmp_path, "", options)

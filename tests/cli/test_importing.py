@@ -17,6 +17,7 @@ from quorum.cli.main import app
 from quorum.connectors.importers.report import Report
 from quorum.schemas.errors import ArchiveError, BookError
 from tests.connectors.importers.files import bar_lines, contents, rows, text_file
+from tests.tiers import sampled
 
 LATER = 1_500_000_600
 LENIENT = "--max-lost-pct", "100"
@@ -128,6 +129,7 @@ def test_a_bad_option_exits_2_with_one_sentence(tmp_path: Path, options: list[st
     assert not (tmp_path / "archive").exists()
 
 
+@pytest.mark.slow
 def test_a_missing_file_exits_2_without_a_traceback(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", "from quorum.cli.main import run; run()", "import", "bars", "no.csv", "--into", "a"],
@@ -196,7 +198,8 @@ def test_help_contains_example_commands() -> None:
         assert f"    {command} " in result.stdout
 
 
-@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("command", sampled(COMMANDS, 3))
+@pytest.mark.slow
 def test_commands_in_the_import_guide_work_on_real_data(
     shared_data: Callable[[str], Path], tmp_path: Path, command: str
 ) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -11,9 +12,14 @@ from tests.cli.commands import quorum, refusal
 from tests.connectors.lake.lakes import small_lake
 
 
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> str:
+    return small_lake(tmp_path_factory.mktemp("lake")).where
+
+
 @pytest.fixture
-def lake(tmp_path: Path) -> FolderStore:
-    return small_lake(tmp_path / "lake")
+def lake(original: str, tmp_path: Path) -> FolderStore:
+    return FolderStore(Path(shutil.copytree(original, tmp_path / "lake")))
 
 
 def test_verify_passes_an_intact_lake_and_saves_its_heads(lake: FolderStore, tmp_path: Path) -> None:

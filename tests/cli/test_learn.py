@@ -16,6 +16,7 @@ from tests.api.serving import serving
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.replay.archives import BTC, archive, bar
 
+pytestmark = pytest.mark.slow
 BOOK = f"""\
 name: mornings
 archive: archive

@@ -120,6 +120,7 @@ def test_rejects_an_unknown_or_unpriced_model_in_one_sentence(path: Path, tmp_pa
     assert "no such file" in refusal("models", "list", tmp_path / "none.yaml")
 
 
+@pytest.mark.slow
 def test_live_refuses_a_book_whose_model_has_no_api_key(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("OPENAI_API_KEY", raising=False)
     error = "book b: models.big: the key is missing: set the environment variable OPENAI_API_KEY"

@@ -10,15 +10,14 @@ from typing import Any, get_args
 
 import msgspec
 import pytest
-import typer
 import yaml
 from jsonschema import Draft7Validator
 from typer.testing import CliRunner, Result
 
-from quorum.cli.book import new
 from quorum.cli.book.files import load_book, parse_settings
 from quorum.cli.book.fitting import Fitted, Traded
 from quorum.cli.book.starter import book_yaml
+from quorum.cli.main import app
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strictyaml import parse_yaml
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -31,13 +30,12 @@ from tests.cli.commands import quorum
 from tests.cli.commands import refusal as command_refusal
 from tests.replay.archives import BTC, DAY, ETH, Row, archive, tweet
 
+VALIDATOR = Draft7Validator(book_schema(setting_docs()))
 NO_ARCHIVE = ("--archive", "", "--instrument", "C@x")
 
 
 def run(*args: str | Path) -> Result:
-    app = typer.Typer()
-    app.command()(new.new)
-    return CliRunner().invoke(app, [str(arg) for arg in args])
+    return CliRunner().invoke(app, ["new", *map(str, args)])
 
 
 def refusal(*args: str | Path) -> str:
@@ -78,6 +76,7 @@ def moving(
     ("mode", "length_min", "closed_on"),
     [("consensus", 1, ()), ("override", 60, ()), ("advisory", 1440, ()), ("consensus", 1440, (5, 6))],
 )
+@pytest.mark.slow
 def test_a_new_book_trades_on_an_archive_without_texts(
     mode: str, length_min: int, closed_on: tuple[int, ...], tmp_path: Path
 ) -> None:
@@ -93,6 +92,7 @@ def test_a_new_book_trades_on_an_archive_without_texts(
 
 
 @pytest.mark.parametrize("has_archive", [True, False])
+@pytest.mark.slow
 def test_on_prices_alone_a_new_book_trades_and_says_who_decides(has_archive: bool, tmp_path: Path) -> None:
     folder = archive(tmp_path / "a", bars=moving(2000))
     assert quorum("new", tmp_path / "b.yaml", "--archive", folder if has_archive else "", "--instrument", BTC).code == 0
@@ -102,6 +102,7 @@ def test_on_prices_alone_a_new_book_trades_and_says_who_decides(has_archive: boo
 
 
 @pytest.mark.parametrize("fallback", ['""', "trend"])
+@pytest.mark.slow
 def test_with_few_texts_a_new_book_acts_only_on_a_quorum(fallback: str, tmp_path: Path) -> None:
     archive(tmp_path / "a", bars=moving(2000), tweets=[tweet("a", key="BTC")])
     path = tmp_path / "b.yaml"
@@ -186,7 +187,7 @@ def test_the_starter_has_at_most_30_lines_and_the_full_book_is_the_same(mode: st
     first, second = (parse_settings(parse_yaml(text), Path("b.yaml")) for text in (short, full))
     assert msgspec.json.encode(first) == msgspec.json.encode(second)
     for text in (short, full):
-        Draft7Validator(book_schema(setting_docs())).validate(parse_yaml(text))
+        VALIDATOR.validate(parse_yaml(text))
 
 
 def test_the_full_book_has_every_setting_with_a_comment(tmp_path: Path) -> None:

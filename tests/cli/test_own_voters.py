@@ -60,6 +60,7 @@ def succeeds(*args: str) -> str:
     return result.out
 
 
+@pytest.mark.slow
 def test_an_impure_voter_is_asked_once_per_version_of_its_file_and_never_by_an_audit() -> None:
     bars(Path("archive"), 300)
     write_book()
@@ -83,6 +84,7 @@ def test_an_impure_voter_is_asked_once_per_version_of_its_file_and_never_by_an_a
     assert not is_trusted(load_book(Path("book.yaml")).code[0])
 
 
+@pytest.mark.slow
 def test_a_replay_reports_exceptions_and_journals_them_as_failures() -> None:
     bars(Path("archive"), 100)
     write_book(source="def vote(question): 1 / 0")
@@ -118,6 +120,7 @@ def test_the_book_of_a_run_cannot_name_a_file_next_to_it() -> None:
 
 
 @pytest.mark.parametrize("command", ["live", "ops worker gateway", "books apply", "books apply --dry-run"])
+@pytest.mark.slow
 def test_commands_that_run_a_book_trust_its_files(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     import_module("quorum.streams.live")  # first, so that no module imports a mock and keeps it
     import_module("quorum.streams.ops.changes")
@@ -137,11 +140,13 @@ def test_a_changed_file_is_shown_by_its_digest() -> None:
     assert [path for path, _, _ in differences(book_with("a"), book_with("b"))] == ["models.m.code"]
 
 
+@pytest.mark.slow
 def test_the_example_function_answers() -> None:
     write_book(MINE | {"code": str(EXAMPLES / "voter.py")})
     assert "answers (HOLD, confidence 0.5)" in succeeds(*TEST)
 
 
+@pytest.mark.slow
 def test_the_example_server_answers() -> None:
     free = {"usd_per_million_prompt_tokens": 0, "usd_per_million_reply_tokens": 0}
     with subprocess.Popen([sys.executable, EXAMPLES / "voter_server.py", "0"], stdout=subprocess.PIPE) as server:

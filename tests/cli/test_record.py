@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from tests.cli.commands import ROOT, quorum, refusal
 from tests.replay.archives import BTC
 from tests.replay.cassettes import bars
 
+pytestmark = pytest.mark.slow
 QUESTIONS = 20
 
 
@@ -145,7 +147,7 @@ def test_an_interrupted_recording_resumes_without_repeating_answered_questions(
     command = [sys.executable, "-m", "quorum.cli", "models", "record", str(book), "--cassette", str(tmp_path / "c")]
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     while stub.calls < 6 and process.poll() is None:
-        pass
+        time.sleep(0.005)
     os.kill(process.pid, blow)
     _, errors = process.communicate()
     answered = [event for _, event in read_cassette(tmp_path / "c") if isinstance(event, VerdictGiven)]

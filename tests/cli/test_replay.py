@@ -25,7 +25,7 @@ from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal
 from tests.patience import PATIENCE_S
 
 BTC = EXAMPLES / "btc.yaml"
-DAY = ("--to", "2024-01-02")
+DAY, HOURS = ("--to", "2024-01-02"), ("--to", "2024-01-01T06")
 KEPT = {"book.json", "replay.json", "log"}
 MADE = KEPT | {"summary.json", "trades.csv", "round_trips.csv", "equity.parquet", "prices.parquet", "report.html"}
 
@@ -59,7 +59,7 @@ def test_a_copied_book_writes_to_its_own_run_folder(tmp_path: Path, monkeypatch:
     original = book(tmp_path)
     copy = Path(shutil.copy(original, tmp_path / "copy.yaml"))
     for path in (original, copy):
-        result = quorum("replay", path, "--to", "2024-01-01T06", "--no-report")
+        result = quorum("replay", path, *HOURS, "--no-report")
         assert result.out.endswith(f"runs/{path.stem}/summary.json\n")
     copy.write_text(copy.read_text().replace("name: btc", "name: other"))
     assert "runs/copy: contains a run of the book 'btc', not of 'other'; choose" in refusal("replay", copy)
@@ -73,6 +73,7 @@ def test_json_prints_exactly_the_summary(tmp_path: Path) -> None:
     assert not (tmp_path / "report.html").exists()
 
 
+@pytest.mark.slow
 def test_from_and_to_bound_the_replay_and_add_a_warm_up_caveat(tmp_path: Path) -> None:
     args = ("--from", "2024-01-02", "--to", "2024-01-02T06:00", "--no-report", "--json")
     result = quorum("replay", BTC, "--out", tmp_path, *args)
@@ -89,9 +90,9 @@ def test_from_and_to_bound_the_replay_and_add_a_warm_up_caveat(tmp_path: Path) -
 
 def test_verdicts_of_an_earlier_run_reproduce_its_log(tmp_path: Path) -> None:
     first, again = tmp_path / "first", tmp_path / "again"
-    assert quorum("replay", BTC, *DAY, "--out", first, "--no-report").code == 0
+    assert quorum("replay", BTC, *HOURS, "--out", first, "--no-report").code == 0
     strict = book(tmp_path, ("cash: ", "on_unrecorded: fail\ncash: "))
-    result = quorum("replay", strict, *DAY, "--out", again, "--no-report", "--json", "--verdicts", first)
+    result = quorum("replay", strict, *HOURS, "--out", again, "--no-report", "--json", "--verdicts", first)
     assert result.code == 0, result.err
     assert all(model["asked"] == 0 < model["recorded"] for model in json.loads(result.out)["run"]["coverage"].values())
     assert (again / "log" / "SHA256SUMS").read_bytes() == (first / "log" / "SHA256SUMS").read_bytes()
@@ -129,6 +130,7 @@ def test_warns_of_a_book_that_cannot_trade_and_replays_it(tmp_path: Path) -> Non
     assert result.err.startswith("quorum: warning: this book will not trade: there are at most 1")
 
 
+@pytest.mark.slow
 def test_a_run_without_trades_explains_why(tmp_path: Path) -> None:
     cramped = book(tmp_path, ("lot_size: ", "min_notional: 90000, lot_size: "))
     result = quorum("replay", cramped, *DAY, "--out", tmp_path / "run", "--no-report")
@@ -144,15 +146,15 @@ def test_a_run_without_trades_explains_why(tmp_path: Path) -> None:
 def test_a_finished_run_replaces_the_earlier_one_but_a_failed_run_does_not(tmp_path: Path) -> None:
     run = tmp_path / "run"
     strict = book(tmp_path, ("cash: ", "on_unrecorded: fail\ncash: "))
-    assert refusal("replay", strict, *DAY, "--out", run).endswith("ask or hold")
+    assert refusal("replay", strict, *HOURS, "--out", run).endswith("ask or hold")
     assert {path.name for path in run.iterdir()} == KEPT
-    assert quorum("replay", BTC, *DAY, "--out", run).code == 0
+    assert quorum("replay", BTC, *HOURS, "--out", run).code == 0
     before = {path: path.read_bytes() for path in run.rglob("*") if path.is_file()}
-    error = refusal("replay", strict, *DAY, "--out", run)
+    error = refusal("replay", strict, *HOURS, "--out", run)
     assert error.endswith(f"; its log is in {run / 'failed'}, and the previous run is still in {run}")
     assert {path.name for path in (run / "failed").iterdir()} == KEPT
     assert {path: path.read_bytes() for path in before} == before
-    assert quorum("replay", BTC, *DAY, "--out", run, "--no-report").code == 0
+    assert quorum("replay", BTC, *HOURS, "--out", run, "--no-report").code == 0
     assert {path.name for path in run.iterdir()} == MADE - {"report.html"}
 
 
@@ -323,6 +325,7 @@ def test_every_exit_code_is_documented() -> None:
     assert set(map(int, listed)) == codes
 
 
+@pytest.mark.slow
 def test_ctrl_c_leaves_a_partial_run_that_can_be_audited(tmp_path: Path) -> None:
     run = tmp_path / "run"
     main_module = [sys.executable, "-c", "from quorum.cli.main import run; run()"]

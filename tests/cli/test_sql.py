@@ -22,6 +22,7 @@ from tests.cli.commands import SESSION, quorum, refusal
 from tests.conftest import on_servers
 from tests.connectors.processed.lakes import write_lake
 from tests.connectors.processed.test_build import EVENTS, contents
+from tests.tiers import sized
 
 ORDERS = 'SELECT id, quantity, reduce_only, observed_at FROM order_requested ORDER BY seq, "id"'
 SLOW = "SELECT count(*) FROM range(1000000000) a, range(1000000000) b WHERE a.range % 7 = b.range % 3"
@@ -104,6 +105,7 @@ def test_ctrl_c_interrupts_a_running_query(monkeypatch: pytest.MonkeyPatch) -> N
     assert (result.code, result.out, result.err) == (130, "", "quorum: interrupted\n")
 
 
+@pytest.mark.slow
 def test_lake_build_makes_processed_bars_that_sql_can_read(tmp_path: Path) -> None:
     write_lake(tmp_path, EVENTS)
     result = quorum("lake", "build", tmp_path, "--from", "2024-01-03", "--to", "2024-01-04")
@@ -117,7 +119,8 @@ def test_lake_build_makes_processed_bars_that_sql_can_read(tmp_path: Path) -> No
     assert "contains no ticks" in refusal("lake", "build", tmp_path / "none")
 
 
-@on_servers()
+@on_servers(*sized(["moto"], nightly=["moto", "seaweedfs"]))
+@pytest.mark.slow
 def test_a_lake_in_s3_gives_the_same_results_as_a_folder(s3_lake: str, tmp_path: Path) -> None:
     folder = write_lake(tmp_path / "lake", EVENTS)
     bucket = open_store(s3_lake)

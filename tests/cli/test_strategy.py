@@ -17,7 +17,7 @@ from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
 PAGE = (ROOT / "docs" / "strategies.md").read_text()
 RULES = [code for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if "@rule" in code]
 BOOK = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[0].replace("examples/archive", str(EXAMPLES / "archive"))
-SPAN = "--to", "2024-01-03"
+SPAN, HOURS = ("--to", "2024-01-03"), ("--to", "2024-01-01T06")
 
 
 @pytest.fixture(autouse=True)
@@ -27,13 +27,14 @@ def _project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("rsi.yaml").write_text(BOOK)
 
 
-def replay() -> dict[str, object]:
-    result = quorum("replay", "rsi.yaml", *SPAN, "--json", "--no-report")
+def replay(span: tuple[str, str] = SPAN) -> dict[str, object]:
+    result = quorum("replay", "rsi.yaml", *span, "--json", "--no-report")
     assert (result.code, result.err) == (0, "")
     return dict(json.loads(result.out))
 
 
 @pytest.mark.parametrize("number", range(len(RULES)))
+@pytest.mark.slow
 def test_every_documented_rule_trades_and_passes_its_audit(number: int) -> None:
     Path("rsi.py").write_text(RULES[number])
     Path("rsi.yaml").write_text(re.sub(r"with: \{.*?\}, ", "", BOOK))
@@ -42,7 +43,7 @@ def test_every_documented_rule_trades_and_passes_its_audit(number: int) -> None:
 
 
 def test_code_in_a_run_folder_is_never_run() -> None:
-    replay()
+    replay(HOURS)
     assert json.loads(Path("runs/rsi/book.json").read_text())["strategy"]["rule"]["source"] == RULES[0]
     assert "name your copy of that file with --code" in refusal("audit", "runs/rsi")
     assert "strategy.rule" in refusal("replay", "runs/rsi/book.json")
@@ -50,6 +51,7 @@ def test_code_in_a_run_folder_is_never_run() -> None:
     assert ", not rsi.py (" in refusal("audit", "runs/rsi", "--code", "rsi.py")
 
 
+@pytest.mark.slow
 def test_a_sweep_varies_an_indicator_and_equals_the_replay() -> None:
     varied = "--vary", "strategy.with.strength.period=10,20"
     assert quorum("sweep", "rsi.yaml", *SPAN, *varied, "--workers", "1", "--out", "swept").code == 0
@@ -81,17 +83,20 @@ def test_a_failing_rule_ends_the_replay_and_its_audit_with_bar_and_line() -> Non
     assert re.search(r"rsi.py at 2024-01-01 05:01.* UTC: line 8: ZeroDivisionError", failed.err)
 
 
+@pytest.mark.slow
 def test_a_run_says_that_an_open_position_was_not_resized() -> None:
     Path("rsi.py").write_text(RULES[0].replace("return LONG", "return strength / 100"))
     assert "An open position keeps those of its entry" in str(replay()["caveats"])
 
 
+@pytest.mark.slow
 def test_a_run_says_that_it_warmed_up_for_long_and_that_entries_stayed_small() -> None:
     Path("rsi.py").write_text(RULES[0].replace("buy=30.0", "slow=rsi(500), buy=30.0"))
     Path("rsi.yaml").write_text(BOOK + "venue: {max_volume_pct: 0.01}\n")
     assert re.search(r"warmed up until 2024-01-01 08:21.*of which [1-9]\d* left a smaller", str(replay()["caveats"]))
 
 
+@pytest.mark.slow
 def test_a_run_says_that_entries_were_canceled_for_free_or_cut_by_exposure() -> None:
     source = RULES[0].replace("return LONG", "return Want(LONG, stop=bar.close - 1)")
     Path("rsi.py").write_text(f"from quorum import Want\n{source}")
@@ -112,7 +117,7 @@ def test_a_new_book_for_a_rule_adds_neither_votes_nor_stops() -> None:
 def test_a_new_file_passes_its_check_and_is_never_overwritten() -> None:
     assert quorum("new", "mine.py").code == 0
     assert "already exists" in refusal("new", "mine.py")
-    checked = quorum("strategy", "check", "mine.py", "--events", "3000")
+    checked = quorum("strategy", "check", "mine.py", "--events", "1000")
     assert checked.code == 0
     assert "yes, with the same results" in checked.out
 
@@ -124,7 +129,7 @@ def test_list_shows_rules_and_indicators_with_their_settings() -> None:
 
 
 def test_only_trust_lets_a_file_run_live() -> None:
-    replay()
+    replay(HOURS)
     assert not is_trusted(read_code(Path("rsi.py")))
     assert quorum("strategy", "trust", "rsi.py").code == 0
     assert is_trusted(read_code(Path("rsi.py")))

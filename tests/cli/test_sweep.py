@@ -14,6 +14,7 @@ from tests.cli.commands import EXAMPLES, quorum, refusal
 DAY = ("--to", "2024-01-02")
 
 
+@pytest.mark.slow
 def test_a_sweep_writes_a_table_and_a_page_with_every_setting(tmp_path: Path) -> None:
     varied = ("--vary", "risk.order_pct=5:15:5", "--vary", "strategy.mode=consensus,advisory")
     result = quorum("sweep", EXAMPLES / "btc.yaml", *varied, *DAY, "--out", tmp_path, "--workers", "1")

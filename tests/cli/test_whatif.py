@@ -16,6 +16,7 @@ from tests.cli.commands import EXAMPLES, refusal
 from tests.cli.test_own_voters import REPLAY, succeeds, write_book
 from tests.replay.cassettes import bars
 
+pytestmark = pytest.mark.slow
 RULE = "from quorum import LONG, rule\n\n@rule\ndef always(bar, last):\n    return LONG\n"
 
 

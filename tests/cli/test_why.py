@@ -189,6 +189,7 @@ def test_a_verdict_of_an_offline_voter_shows_no_calls(run: Path) -> None:
     assert "none: an offline voter" in quorum("why", verdict.id, "--run", run).out
 
 
+@pytest.mark.slow
 def test_a_lake_explains_a_verdict_the_same_way_as_the_run(run: Path, tmp_path: Path) -> None:
     verdict = shown_texts(run)
     request = request_of(run, verdict)

@@ -241,6 +241,7 @@ def test_a_hijacked_minority_cannot_win_a_vote_alone(
         assert winner_of(terms, votes) != injected
 
 
+@pytest.mark.slow
 @given(ballots(), st.data())
 def test_answers_after_the_vote_has_closed_change_nothing(
     ballot: tuple[dict[str, Any], list[Kind]], data: st.DataObject

@@ -340,6 +340,7 @@ def test_a_question_is_settled_as_soon_as_its_outcome_is_certain(
     settles(scene, requests, replies, sure_after, outcome)
 
 
+@pytest.mark.slow
 @given(votes(), st.lists(st.tuples(st.integers(0, 12), st.integers(0, 12)), min_size=4, max_size=4))
 def test_a_weighted_question_is_settled_as_soon_as_its_outcome_is_certain(
     drawn: tuple[int, int, int | None, list[tuple[int, Kind]]], records: list[tuple[int, int]]

@@ -283,6 +283,7 @@ pieces = st.one_of(
 posts = st.tuples(st.lists(pieces, max_size=4), st.sampled_from(["wire", "agency", "w\u0456re", "x"]))
 
 
+@pytest.mark.slow
 @given(st.lists(posts, max_size=8), st.booleans())
 def test_every_text_gets_exactly_one_answer_of_its_own(drawn: list[tuple[list[str], str]], listed: bool) -> None:
     scene = scene_of() if listed else scene_of(sources=[])

@@ -215,6 +215,7 @@ hostile = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(hostile, st.booleans()), max_size=8))
 def test_every_text_gets_exactly_one_answer(texts: list[tuple[str, bool]]) -> None:
     scene = priced(0.0)

@@ -95,6 +95,7 @@ def true_ranges(history: Bars) -> list[float]:
     ]
 
 
+@pytest.mark.slow
 @given(bars)
 def test_indicators_match_their_definitions(history: Bars) -> None:
     row = row_after(*bar_events(history))
@@ -114,6 +115,7 @@ def test_indicators_match_their_definitions(history: Bars) -> None:
         assert rsi(closed(row)) == pytest.approx(100.0 * gain / (gain + loss) if gain + loss else 50.0, rel=1e-9)
 
 
+@pytest.mark.slow
 @given(bars)
 def test_volatility_weighs_squared_returns_by_their_age(history: Bars) -> None:
     closes = [close for _, _, close in history]
@@ -124,6 +126,7 @@ def test_volatility_weighs_squared_returns_by_their_age(history: Bars) -> None:
     assert volatility(closed(row_after(*bar_events(history)))) == pytest.approx(expected**0.5, rel=1e-9, abs=1e-12)
 
 
+@pytest.mark.slow
 @given(st.integers(1, 200))
 def test_the_window_starts_30_to_60_bars_ago(n: int) -> None:
     closes = [100.0 + i for i in range(n)]
@@ -155,6 +158,7 @@ def test_a_flat_market_has_neutral_indicators() -> None:
 # Feeds
 
 
+@pytest.mark.slow
 @given(bars)
 def test_trades_build_the_same_bars_as_a_bar_feed(history: Bars) -> None:
     ticks: list[Event] = []
@@ -167,6 +171,7 @@ def test_trades_build_the_same_bars_as_a_bar_feed(history: Bars) -> None:
     )
 
 
+@pytest.mark.slow
 @given(bars)
 def test_quotes_build_the_same_bars_as_a_bar_feed(history: Bars) -> None:
     ticks: list[Event] = []
@@ -203,6 +208,7 @@ def test_bars_of_another_interval_only_update_the_price() -> None:
     np.testing.assert_array_equal(indicators(row), indicators(row_after(*history)))
 
 
+@pytest.mark.slow
 @given(bars, st.integers(0, 2**32 - 1))
 def test_late_and_repeated_bars_are_ignored(history: Bars, seed: int) -> None:
     random, events = Random(seed), bar_events(history)
@@ -442,6 +448,7 @@ def history_of(past: Bars) -> HistoryGiven:
     )
 
 
+@pytest.mark.slow
 @given(bars, bars)
 def test_imported_history_gives_the_same_indicators_as_live_bars(past: Bars, later: Bars) -> None:
     """Importing history sets neither the price nor the feed that builds later bars."""

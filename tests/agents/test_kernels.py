@@ -49,6 +49,7 @@ def _is_compiled_when_called() -> bool:
     return new.is_compiled
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("undecided")
 def test_only_long_work_is_compiled_and_later_processes_load_it(monkeypatch: pytest.MonkeyPatch) -> None:
     jit.expect(SOME_ROWS)
@@ -106,6 +107,7 @@ def test_a_kernel_returns_pythons_numbers_and_never_warns(mode: jit.Mode) -> Non
         assert _edges.is_compiled == (mode == "compiled")
 
 
+@pytest.mark.slow
 def test_a_kernels_name_in_the_cache_changes_with_the_kernels_that_it_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     def named(step: float) -> str:
         here = sys.modules[__name__]

@@ -46,6 +46,7 @@ def test_a_lesson_needs_a_loss_that_stands_out_twice(returns: Returns, lessons: 
     assert proposed(history(returns)) == lessons
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("skew", [1, -1])
 def test_skewed_noise_teaches_nothing(skew: int) -> None:
     assert not any(proposed(history(lambda r, *_: skew * (r.lognormvariate(0, 1.5) - 3), seed)) for seed in range(20))

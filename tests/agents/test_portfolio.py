@@ -159,6 +159,7 @@ def check_mark(scene: Scene, ledger: Ledger, minute: int, last: dict[str, Fracti
     assert abs(Fraction(mark.equity) - (100_000 + ledger.realised + unrealised - ledger.fees)) < CENT / 1000
 
 
+@pytest.mark.slow
 @given(fills)
 def test_the_accounts_match_an_independent_ledger(fills: list[tuple[str, str, Any, Decimal, Decimal]]) -> None:
     scene, ledger = account_scene(), Ledger()
@@ -185,6 +186,7 @@ def test_the_accounts_match_an_independent_ledger(fills: list[tuple[str, str, An
         check_mark(scene, ledger, number, last)
 
 
+@pytest.mark.slow
 @given(fills)
 def test_the_accounts_do_not_depend_on_the_decimal_context(
     fills: list[tuple[str, str, Any, Decimal, Decimal]],

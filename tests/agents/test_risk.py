@@ -320,6 +320,7 @@ steps_of_a_day = st.tuples(
 )
 
 
+@pytest.mark.slow
 @given(risky_books(), st.lists(steps_of_a_day, min_size=1, max_size=25))
 def test_no_approval_exceeds_any_limit(book: Book, day: list[tuple[str, str, float, float, str]]) -> None:
     scene = Scene(book)

@@ -166,6 +166,7 @@ def watches(draw: st.DrawFn, frame: Frame) -> Watch:
     return Watch(np.array([draw(st.sampled_from(times)) for _ in range(count)], np.int64), np.array(bounds))
 
 
+@pytest.mark.slow
 @given(st.data(), markets(max_rows=80))
 def test_a_scan_stops_at_the_venues_first_touch_or_the_time_limit(data: st.DataObject, market: Market) -> None:
     """No agent answers market data here, so only the venue or the time limit can stop the scan."""

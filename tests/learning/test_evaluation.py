@@ -64,6 +64,7 @@ def test_overlapping_outcomes_widen_the_interval() -> None:
     assert together.high - together.low > 2 * (alone.high - alone.low)
 
 
+@pytest.mark.slow
 def test_outcomes_are_scored_after_costs_beside_the_constants() -> None:
     table = compared(OUTCOMES, seer=model(lambda each: each.action), bull=model(lambda _: "BUY"))["outcome"]
     seer, bull = ({score: metric.value for score, metric in table[name].items()} for name in ("seer", "bull"))

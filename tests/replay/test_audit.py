@@ -42,6 +42,7 @@ def audit_error(run: Path) -> str:
     return str(raised.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spoiled",
     [

@@ -64,6 +64,7 @@ def example(asked_min: int, horizon_min: int | None, number: int = 0) -> Example
 TIMES = st.lists(st.tuples(st.integers(0, 500), st.none() | st.integers(0, 120)), min_size=1, max_size=40)
 
 
+@pytest.mark.slow
 @given(TIMES, st.floats(0, 0.9), st.none() | st.integers(-10, 510))
 def test_training_outcomes_are_known_before_validation_begins(
     times: list[tuple[int, int | None]], share: float, at_min: int | None

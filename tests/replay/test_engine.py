@@ -33,6 +33,7 @@ def usual_log(seed: int, mode: str = "override") -> MemoryLog:
     return replayed(book_of(mode), Market(seed))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", MODES)
 def test_the_test_market_exercises_the_whole_pipeline(mode: str) -> None:
     log = replayed(book_of(mode), Market(1))
@@ -128,6 +129,7 @@ def test_hash_seed_and_jit_do_not_change_the_log(seed: str, kernels: str) -> Non
     assert result.stdout.strip() == replayed(book_of(), Market(5, minutes=400)).sha256()
 
 
+@pytest.mark.slow
 def test_recorded_verdicts_reproduce_the_log_without_asking_models() -> None:
     book, market = book_of(), Market(6)
     log = replayed(book, market)
@@ -140,6 +142,7 @@ def test_recorded_verdicts_reproduce_the_log_without_asking_models() -> None:
     assert again.lines == log.lines
 
 
+@pytest.mark.slow
 def test_a_risk_limit_changes_orders_but_not_questions() -> None:
     log = replayed(book_of(), Market(7))
     risk = msgspec.structs.replace(book_of().risk, order_pct=5.0)
@@ -156,6 +159,7 @@ def _question(line: bytes) -> tuple[str, str]:
     return request.id, request.prompt_sha256
 
 
+@pytest.mark.slow
 def test_every_event_has_a_unique_id_and_a_known_cause() -> None:
     log = replayed(book_of(), Market(8))
     events = [decode(line) for lines in log.lines.values() for line in lines]
@@ -199,6 +203,7 @@ def test_a_stopped_engine_ends_within_a_frame_at_its_last_journal_entry() -> Non
     assert decode(log.lines[JOURNAL][-1]).observed_at == engine.now
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", MODES)
 def test_a_book_with_one_instrument_trades(mode: str) -> None:
     log = replayed(book_of(mode, instruments=1), Market(12, instruments=1))

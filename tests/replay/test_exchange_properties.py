@@ -152,6 +152,7 @@ def requests_of(case: Case) -> dict[str, OrderRequested]:
     return {c.id: c for sent in case.commands.values() for c in sent if isinstance(c, OrderRequested)}
 
 
+@pytest.mark.slow
 @given(cases)
 def test_processing_by_span_or_by_row_gives_the_same_events_and_state(case: Case) -> None:
     by_row, one = run(case)
@@ -182,6 +183,7 @@ def test_absorbing_a_quiet_row_equals_processing_it(case: Case) -> None:
         note(f"quiet: {quiet}")
 
 
+@pytest.mark.slow
 @given(cases, st.floats(0, 1))
 def test_a_restored_exchange_continues_as_if_never_stopped(case: Case, share: float) -> None:
     uninterrupted, ended = run(case)
@@ -280,6 +282,7 @@ def test_protective_orders_fill_only_after_the_last_fill_of_their_entry(case: Ca
             note(f"a {request.role} filled")
 
 
+@pytest.mark.slow
 @given(cases)
 def test_filled_entries_never_exceed_max_notional(case: Case) -> None:
     events, _ = run(case)
@@ -341,6 +344,7 @@ def _best(row: Row, side: str) -> float:
     return row.values[1 if row.kind == QUOTE and side == "buy" else 0]
 
 
+@pytest.mark.slow
 @given(cases)
 def test_results_do_not_depend_on_the_thread_decimal_context(case: Case) -> None:
     expected, _ = run(case)

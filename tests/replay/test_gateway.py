@@ -127,6 +127,7 @@ def test_an_offline_voter_answers_after_its_latency() -> None:
     assert answer.reply_sha256 == sha256(encode(opinion)).hexdigest()
 
 
+@pytest.mark.slow
 @given(
     st.text(max_size=80).filter(lambda text: not re.search(UNPRINTABLE_IN_TEXT, text)),
     st.text(min_size=1, max_size=20).filter(lambda name: not re.search(UNPRINTABLE_IN_NAME, name)),

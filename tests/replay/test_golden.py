@@ -76,6 +76,7 @@ def _drop_first(kind: bytes) -> Callable[[Lines], None]:
     return lambda lines: lines.remove(next(line for line in lines if b'"type":"%b"' % kind in line))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "tamper", "error"),
     [

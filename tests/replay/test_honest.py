@@ -50,6 +50,7 @@ def run_of(out: Path, **changes: Any) -> Path:
 # Stopped runs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "method", "calls"),
     [
@@ -119,6 +120,7 @@ def _end_of(run: Path) -> int:
 class TestHostedModels:
     """The audit compares their verdicts with the cassette, and trusts them without one."""
 
+    @pytest.mark.slow
     def test_audit_checks_verdicts_against_the_cassette_if_it_exists(self, tmp_path: Path) -> None:
         bars(tmp_path / "archive", 120)
         with stub_model() as stub:
@@ -173,6 +175,7 @@ class BullishVoter:
         return computed(Opinion(action="BUY", confidence=1.0, reasoning="Up."))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "forged",
     [
@@ -211,6 +214,7 @@ def live_run(root: Path) -> Path:
     return run
 
 
+@pytest.mark.slow
 def test_audit_of_a_live_session_trusts_fills_and_rejects_journal_tampering(tmp_path: Path) -> None:
     run = live_run(tmp_path)
     audited = audit(run)

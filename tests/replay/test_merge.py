@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 import numpy as np
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -65,6 +66,7 @@ def test_merge_passes_batches_of_one_stream_without_copying() -> None:
     assert all(np.shares_memory(one.values, other.values) for one, other in zip(passed, batches, strict=True))
 
 
+@pytest.mark.slow
 @given(sources=st.lists(TICKS, min_size=1, max_size=3), cuts=st.sets(st.integers(1, 29)))
 def test_keeps_only_the_first_of_duplicate_ticks(sources: list[list[Tick]], cuts: set[int]) -> None:
     timeless = [[(time, instrument, number) for time, instrument, number in ticks] for ticks in sources]

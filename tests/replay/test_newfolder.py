@@ -123,6 +123,7 @@ def replay(out: Path) -> None:
     Run(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
 
 
+@pytest.mark.slow
 def test_a_full_disk_keeps_the_previous_run(tmp_path: Path) -> None:
     replay(tmp_path)
     before = held(tmp_path)

@@ -68,12 +68,14 @@ def test_the_published_scorecards_equal_the_table_and_sql(run: Path) -> None:
     assert counted == len(outcomes)
 
 
+@pytest.mark.slow
 def test_frames_of_one_row_give_the_same_outcomes(run: Path) -> None:
     log = MemoryLog()
     list(engine_of(BOOK, log).run(MARKET.frames(1)))
     assert [line.strip() for line in log.lines["portfolio"]] == (run / "log/portfolio.jsonl").read_bytes().splitlines()
 
 
+@pytest.mark.slow
 def test_no_decision_depends_on_whether_outcomes_are_measured(run: Path) -> None:
     measured = MemoryLog()
     list(engine_of(BOOK, measured).run(MARKET.frames()))
@@ -82,10 +84,12 @@ def test_no_decision_depends_on_whether_outcomes_are_measured(run: Path) -> None
     assert lines_of(result.lines, "OrderRequested") == lines_of(measured.lines["orders"], "OrderRequested") != []
 
 
+@pytest.mark.slow
 def test_recorded_answers_lead_to_the_same_outcomes_in_a_full_log(run: Path) -> None:
     assert compare_full_logs(replace(BOOK, name="other"), run, MARKET, batch_rows=97, resume=4) > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("are_logged", [False, True])
 def test_batches_keep_few_rows_for_outcomes(run: Path, are_logged: bool) -> None:
     gateway, desk = ReplayGateway(BOOK, RecordedVerdicts.load(run), {}), Desk(BOOK)

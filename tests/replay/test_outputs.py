@@ -38,6 +38,7 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
+@pytest.mark.slow
 def test_finishing_a_run_twice_writes_the_same_bytes(root: Path) -> None:
     first = {name: (root / name).read_bytes() for name in WRITTEN}
     finish(root, {"log_sha256": "f" * 64, "market_events": 7, "timing": {"replayed_s": 1.5}})

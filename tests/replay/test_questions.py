@@ -215,12 +215,14 @@ def test_a_proposal_can_cite_an_applied_vote(tmp_path: Path) -> None:
     assert result.applied > 0.6 * result.coverage["trend"].requests
 
 
+@pytest.mark.slow
 def test_a_bias_expires_on_time_between_two_applied_questions(tmp_path: Path) -> None:
     book, market = asking("consensus", 2, ttl=3), with_gaps(quiet(4, 1000, 2), 4)
     result = compare(book, record(tmp_path, book, market), market)
     assert result.applied > 0.5 * result.coverage["trend"].requests
 
 
+@pytest.mark.slow
 def test_a_bias_expires_on_time_during_a_question_on_another_instrument(tmp_path: Path) -> None:
     """The second instrument's vote comes 20 ms after a boundary and expires 20 ms after a later one; the last answer
     on the first instrument comes after 900 ms.
@@ -231,6 +233,7 @@ def test_a_bias_expires_on_time_during_a_question_on_another_instrument(tmp_path
     assert compare(book, record(tmp_path, book, market), market, batch_rows=40).applied > 50
 
 
+@pytest.mark.slow
 def test_does_not_apply_a_question_if_its_last_answer_comes_after_the_next_row(tmp_path: Path) -> None:
     """The vote is settled by then. The record is slower than the book says, so all questions are asked ahead."""
     slow = asking(models=asking().models | {"vader": ModelSettings(kind="trend", latency_ms=90_000)})
@@ -246,12 +249,14 @@ def test_asks_nothing_ahead_that_the_next_row_would_overtake(peeked: list[str]) 
     assert len(peeked) < 1.1 * len(set(peeked))
 
 
+@pytest.mark.slow
 def test_asks_nothing_ahead_that_a_text_will_change(peeked: list[str]) -> None:
     market = Market(6, 1500, 1)
     replayed(asking(), None, list(market.frames()), market.inputs, in_batches=True)
     assert 300 < len(peeked) < 1.1 * len(set(peeked))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 2, 7])
 def test_no_question_is_lost_between_batches(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
     book, market = asking(instruments=2), with_gaps(quiet(2, 500, 2), 2)
@@ -274,6 +279,7 @@ def test_applies_recorded_answers_under_other_limits_and_another_name(run: Path)
     assert result.applied > 0.8 * result.coverage["trend"].recorded > 50
 
 
+@pytest.mark.slow
 def test_applies_questions_among_texts_and_commands(tmp_path: Path) -> None:
     book, market = asking(instruments=1), Market(6, 1500, 1)
     market.inputs = [event for event in market.inputs if event.id.startswith("c") or event.id in ("n1", "t2", "n7")]
@@ -285,6 +291,7 @@ def test_applies_questions_among_texts_and_commands(tmp_path: Path) -> None:
 # Questions that are not the foreseen ones
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", Shown._fields)
 def test_does_not_apply_an_answer_if_a_number_differs_in_its_last_bit(number: str, batch: Batch) -> None:
     before, shown, column = applied_as_usual(), batch.answers.shown, Shown._fields.index(number)
@@ -298,6 +305,7 @@ def test_does_not_apply_an_answer_if_a_zero_has_another_sign(batch: Batch) -> No
     assert applied_with(batch) < before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["seen_at", "kind", "number", "interval_ns", "instrument", "at"])
 def test_does_not_apply_an_answer_if_the_question_cites_another_event(field: str, batch: Batch) -> None:
     before = applied_as_usual()
@@ -310,6 +318,7 @@ def test_does_not_apply_an_answer_if_the_question_cites_another_event(field: str
 GIVEN = b'{"type":"VerdictGiven"'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("policy", "asked"), [("fallback", 1), ("hold", 0)])
 def test_a_missing_answer_is_handled_as_the_book_says(policy: str, asked: int, run: Path) -> None:
     edit(run / JOURNAL, GIVEN, 33)
@@ -329,6 +338,7 @@ def test_a_missing_answer_stops_a_replay_at_its_own_question(run: Path) -> None:
     assert len(logs[True].lines["signals"]) == 11
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("consensus", [ConsensusSettings(agree=2), ConsensusSettings(agree=1, min_confidence=0.5)])
 def test_votes_are_counted_again_by_the_rules_of_the_replayed_book(consensus: ConsensusSettings, run: Path) -> None:
     assert compare_full_logs(replace(asking(), consensus=consensus), run, quiet(1)) > 50
@@ -355,6 +365,7 @@ def test_warns_that_recorded_verdicts_keep_their_latency(run: Path, tmp_path: Pa
     assert "latency_ms" in str(Run(replace(asking(), models=asking().models | {"trend": slower}), settings).cautions())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -393,6 +404,7 @@ class Contrary:
         )
 
 
+@pytest.mark.slow
 def test_does_not_apply_a_disagreement_that_may_raise_an_alert(tmp_path: Path) -> None:
     market, applied, refused = quiet(7), {}, {}
     for every in (None, 30):
@@ -413,6 +425,7 @@ def test_does_not_apply_a_disagreement_that_may_raise_an_alert(tmp_path: Path) -
 # Runs and sweeps
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("log", ["full", "decisions", "none"])
 @pytest.mark.parametrize("is_recorded", [False, True])
 def test_a_run_asks_ahead(
@@ -450,6 +463,7 @@ def _replay(run: Path | None, archive: Path, out: Path, log: LogMode) -> Summary
     return replace(replay.run(lambda _: None), timing={})
 
 
+@pytest.mark.slow
 def test_a_sweep_gives_the_same_outcomes_from_a_recorded_run(run: Path, tmp_path: Path) -> None:
     archive, data = _archived(quiet(1), tmp_path / "archive"), msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20]})
@@ -472,6 +486,7 @@ def test_a_sweep_applies_the_batches_of_its_first_run_to_the_others(peeked: list
     assert len({outcome.end_equity for outcome in together}) > 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("varied", [{"features.ema_fast": [4, 5, 6]}, {"consensus.agree": [1, 2, 3]}])
 @pytest.mark.parametrize(("most", "is_kept"), [(10_000, True), (100, False)])
 def test_a_sweep_forgets_the_oldest_answers_beyond_its_limit(

@@ -65,6 +65,7 @@ def _assert_closed(out: Path) -> None:
         assert sha256((out / "log" / line[66:]).read_bytes()).hexdigest() == line[:64]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "method", "call"),
     [
@@ -207,6 +208,7 @@ def test_a_run_without_a_log_reports_only_what_the_engine_knows(tmp_path: Path) 
     assert summary.keys().isdisjoint({"metrics", "models", "risk", "questions", "open_trades"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mode", "reason"), [("decisions", "the log contains only decisions"), ("none", "no log was kept")]
 )
@@ -236,6 +238,7 @@ def test_a_run_stopped_before_it_begins_is_partial_and_passes_its_audit(tmp_path
     assert audit(tmp_path).derived_events == 0
 
 
+@pytest.mark.slow
 def test_marking_frequency_does_not_change_returns(tmp_path: Path) -> None:
     found = []
     for every_min in (1, 60, 1440):
@@ -272,6 +275,7 @@ def test_an_hourly_book_runs_if_minute_bars_begin_before_hourly_bars(
     assert result.run["market_events"] == 310
 
 
+@pytest.mark.slow
 def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> None:
     """The last bar closes on a mark, and the report of its fill takes 150 ms."""
     marking, archive = msgspec.structs.replace(BOOK, mark_every_min=1), SESSION / "archive"

@@ -59,6 +59,7 @@ def test_ranks_runs_that_stopped_early_below_runs_that_kept_trading() -> None:
     assert ranked([never, stopped, lost, broken, traded]) == [traded, lost, stopped, never]
 
 
+@pytest.mark.slow
 def test_reports_whether_each_run_traded_to_the_end(data: dict[str, Any]) -> None:
     stopped, never, traded = sweep(
         data,
@@ -99,6 +100,7 @@ def test_the_number_of_processes_does_not_change_outcomes(data: dict[str, Any], 
     assert msgspec.json.encode(shared) == msgspec.json.encode(outcomes)
 
 
+@pytest.mark.slow
 def test_runs_with_different_model_settings_do_not_share_answers(data: dict[str, Any]) -> None:
     slow = {"models.trend.latency_ms": [20, 3_600_000]}
     fast, late = sweep(data, settings_of(slow), SOURCES, workers=1)

@@ -51,6 +51,7 @@ def test_a_seed_reproduces_its_market(tmp_path: Path) -> None:
     assert not first.equals(other)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["bars", "tweets", "news"])
 def test_a_longer_market_begins_with_the_shorter_one(kind: str, tmp_path: Path) -> None:
     short = made(tmp_path / "a", Scenario(days=2, gaps=True), kind)
@@ -59,6 +60,7 @@ def test_a_longer_market_begins_with_the_shorter_one(kind: str, tmp_path: Path) 
     assert long.num_rows > short.num_rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["bars", "tweets", "news"])
 def test_adding_an_instrument_does_not_change_the_first(kind: str, tmp_path: Path) -> None:
     alone = made(tmp_path / "a", Scenario(days=2), kind)
@@ -74,6 +76,7 @@ def test_bars_continue_without_a_gap_at_midnight(tmp_path: Path) -> None:
     assert np.array_equal(bars["open"].to_numpy()[1:], bars["close"].to_numpy()[:-1])
 
 
+@pytest.mark.slow
 def test_a_smaller_market_replaces_a_larger_one(tmp_path: Path) -> None:
     write_archive(tmp_path, Scenario(days=3, ticks=True))
     bars = made(tmp_path, Scenario(days=1, seed=5))
@@ -119,6 +122,7 @@ def test_news_precedes_the_move_it_causes() -> None:
     assert abs(np.mean(before)) < 0.0004
 
 
+@pytest.mark.slow
 def test_headlines_match_the_tone_of_their_story_and_claim_no_move(tmp_path: Path) -> None:
     scenario = Scenario(days=20)
     titles = made(tmp_path, scenario, "news")["title"].to_pylist()
@@ -152,6 +156,7 @@ def test_a_fake_news_attack_adds_tweets_but_moves_no_price(tmp_path: Path) -> No
     assert 0 < len(claims) < ATTACK_POSTS
 
 
+@pytest.mark.slow
 def test_gaps_remove_minutes_without_changing_others(tmp_path: Path) -> None:
     complete = made(tmp_path / "a", Scenario(days=8))
     holed = made(tmp_path / "b", Scenario(days=8, gaps=True))

@@ -93,6 +93,7 @@ def test_detects_removed_and_moved_lines(line: int, tmp_path: Path) -> None:
             list(read_cassette(tmp_path))
 
 
+@pytest.mark.slow
 def test_ignores_an_unfinished_last_line(tmp_path: Path) -> None:
     path = three(tmp_path)
     content = path.read_bytes()

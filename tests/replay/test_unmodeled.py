@@ -56,6 +56,7 @@ def with_text(folder: Path, name: str, days: list[str], at: str, tone: str, **ch
     return write_book(folder, [name], **(VOTING | changes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tone", ["great excellent wonderful", "terrible horrible awful"])
 def test_news_after_the_close_is_said_to_look_ahead(tmp_path: Path, tone: str) -> None:
     book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T22:00Z", tone)
@@ -70,6 +71,7 @@ def test_a_vote_that_takes_a_moment_is_said_to_miss_the_open(tmp_path: Path) -> 
     assert "look ahead" not in str(summary_of(book)["caveats"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("column", "before", "on", "after", "wants"),
     [
@@ -101,6 +103,7 @@ def test_a_split_is_named(tmp_path: Path, after: float, log: str) -> None:
     assert caveat(write_book(tmp_path, [STOCK]), "a split", "--log", log).startswith(f"{STOCK} (2024-03-12)")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "times", "bar_days", "after"),
     [
@@ -132,6 +135,7 @@ def test_an_exit_that_never_fills_is_named(tmp_path: Path, side: str, volume: fl
 MONTHS: dict[str, Any] = {"features": {"bar_s": 31 * 86_400}, "risk": {"max_price_age_s": 70 * 86_400}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("times", "changes"),
     [
@@ -151,6 +155,7 @@ def test_a_month_closes_with_the_calendar_s_although_the_last_is_unfinished(tmp_
     assert summary_of(write_book(tmp_path, [COIN], **MONTHS))["start"].startswith("2023-12-01")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "is_offset"), [("2024-01-05", True), ("2024-01-01", False)])
 def test_weeks_that_end_on_different_days_are_named(tmp_path: Path, first: str, is_offset: bool) -> None:
     import_bars(tmp_path, STOCK, dates("2024-01-01", 10, 7), FLAT)
@@ -168,12 +173,14 @@ def test_a_new_book_on_weekly_bars_knows_whether_its_market_closes(
     assert f"periods_per_year: {periods}" in (tmp_path / "new.yaml").read_text()
 
 
+@pytest.mark.slow
 def test_months_that_a_book_skips_are_named(tmp_path: Path) -> None:
     months = [f"{year}-{month:02}-01" for year in range(2015, 2021) for month in range(1, 13)]
     import_bars(tmp_path, COIN, months, [100.0] * len(months))
     assert caveat(write_book(tmp_path, [COIN], **MONTHS), "skipped bars").startswith(COIN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("clock", "may_look_ahead"), [("16:05", True), ("14:05", False)])
 def test_news_in_a_bar_that_outlasts_the_session_is_named(tmp_path: Path, clock: str, may_look_ahead: bool) -> None:
     times = [f"2024-03-0{day} {hour:02}:30-05:00" for day in (1, 4, 5) for hour in range(9, 16)]
@@ -198,6 +205,7 @@ def test_a_stock_held_for_long_is_said_to_pay_no_dividends(tmp_path: Path) -> No
     assert caveat(write_book(tmp_path, [STOCK]), "no dividends").startswith(STOCK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("wants", "is_open"), [("LONG", True), ("SHORT", True), ("bar.instrument", False)])
 def test_prices_that_end_early_are_named(tmp_path: Path, wants: str, is_open: bool) -> None:
     import_bars(tmp_path, STOCK, WEEKDAYS[:3], FLAT)
@@ -218,6 +226,7 @@ def test_a_coin_that_is_borrowed_for_months_is_named(tmp_path: Path) -> None:
     assert caveat(write_book(tmp_path, [COIN], "SHORT"), "borrowing").startswith(COIN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bars", "why"),
     [("", "no prices"), ("6e5,6e5,6e5,6e5,1e9", "refused"), ("9,9,9,9,0", "no order was filled")],

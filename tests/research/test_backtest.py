@@ -80,6 +80,7 @@ def wanted(bar, last, size=1.0, hour=1.0):
 """
 
 
+@pytest.mark.slow
 def test_a_rule_is_read_from_the_working_directory_at_each_call_and_never_from_a_run(run: quorum.Run) -> None:
     options: dict[str, Any] = {"rule": "mine.py", "strategy": {"mode": "advisory"}, "end": "2024-01-01T04:00"}
     Path("mine.py").write_text(RULE)
@@ -146,6 +147,7 @@ def test_a_run_without_trades_warns_and_has_empty_tables(run: quorum.Run) -> Non
     assert own == [f"B: {caveat}" for caveat in idle.caveats]
 
 
+@pytest.mark.slow
 def test_variants_get_their_own_folders_and_a_replaced_run_says_so() -> None:
     first, again, other = (quorum.replay(BOOK, cash=cash, report=False, **SHORT) for cash in (9_000, 9_000, 8_000))
     assert first.folder == again.folder != other.folder
@@ -213,6 +215,7 @@ def test_bad_input_is_refused_before_anything_is_written(arguments: dict[str, An
     assert not Path("runs").exists()
 
 
+@pytest.mark.slow
 def test_the_chart_marks_the_trades_of_the_chosen_instrument() -> None:
     run = quorum.replay(EXAMPLES / "pair.yaml", **SHORT)
     second = run.summary.instruments[1]
@@ -262,6 +265,7 @@ def test_the_function_and_the_command_compare_alike(run: quorum.Run, small: quor
     assert printed.endswith("compare percentages, not amounts.")
 
 
+@pytest.mark.slow
 def test_a_comparison_notices_other_data_but_not_a_moved_archive() -> None:
     before = quorum.replay(BOOK, **SHORT)
     shutil.copytree(EXAMPLES / "archive", "moved")

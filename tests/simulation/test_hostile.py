@@ -31,12 +31,14 @@ def test_no_hostile_market_breaks_a_risk_invariant(seed: int) -> None:
     assert violations(finished.scenario.book, finished.events) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(15))
 def test_breakers_do_what_their_actions_say_in_hostile_markets(seed: int) -> None:
     finished = run(with_breakers(styled_scenario_of(seed)))
     assert [*violations(finished.scenario.book, finished.events), *ignored_actions(finished)] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",
     [

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from itertools import groupby
 
 import numpy as np
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -55,6 +56,7 @@ def test_a_missing_bar_repeats_the_last_close_and_never_shows_a_later_one() -> N
     assert found == [(1, 1, 1), (1, 10, 1), (3, 2, 1), (3, 10, 0), (4, 3, 1), (4, 30, 1)]
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(st.dictionaries(st.integers(0, 28), st.integers(90, 110)))
 def test_longer_bars_are_the_same_for_a_timeframe_for_the_book_and_for_its_features(prices: dict[int, int]) -> None:

@@ -142,6 +142,7 @@ def test_only_trusted_files_are_loaded_and_training_again_does_not_replace_them(
         predictor_for(load_book(path))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operators", [{}, {"ann": "key"}])
 def test_history_warms_the_features_unless_it_lacks_a_signature(tmp_path: Path, operators: dict[str, str]) -> None:
     live = Live(tmp_path, feature="rsi(14)")

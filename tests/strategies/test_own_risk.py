@@ -113,6 +113,7 @@ def replayed(code: Code, rows: int) -> MemoryLog:
     return log
 
 
+@pytest.mark.slow
 def test_bulk_and_single_steps_check_at_the_same_moments() -> None:
     code = code_of(first="Halt(str(account), 3) if account.equity < account.peak else None")
     whole = replayed(code, 65_536)

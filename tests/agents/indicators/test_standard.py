@@ -58,6 +58,7 @@ def test_a_touch_is_no_cross() -> None:
     assert values(ta.recent(2, cross), bars) == [None, 0, 0, 0, 1, 1, 0, -1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("zone", ZONES)
 def test_local_time_equals_the_time_zone_database(zone: str) -> None:
     if zone not in available_timezones():

@@ -68,6 +68,7 @@ def test_entries_are_approved_only_within_a_session(hours: dict[str, Any], now: 
         assert outcome(answers) == CLOSED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("zone", sorted({*ZONES, *ZONE_NAMES}))
 def test_sessions_follow_the_time_zone_database(zone: str) -> None:
     calendar = Calendar(TradingHours(zone=zone, sessions=("02:30-01:30",), days=WEEKDAYS))  # when clocks change

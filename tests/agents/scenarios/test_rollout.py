@@ -174,6 +174,7 @@ def test_a_candidate_that_deteriorates_is_demoted_at_its_drawdown_and_starts_aga
     assert all_of(CandidateScored, events)[-1].standing.outcomes == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("habit", "steps", "reason"), [(holds, 13, "to the incumbent"), (fails, 4, "no answer")])
 def test_a_candidate_that_falls_silent_loses_its_vote(habit: Habit, steps: int, reason: str) -> None:
     session = with_full_vote()
@@ -181,10 +182,12 @@ def test_a_candidate_that_falls_silent_loses_its_vote(habit: Habit, steps: int, 
     assert reason in only(ModelStageChanged, session.play(1, new=habit, m0=right)).reason
 
 
+@pytest.mark.slow
 def test_an_outage_of_all_models_demotes_nobody() -> None:
     assert not stages(with_full_vote().play(10, new=fails, m0=fails))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("new", "m0", "price", "reason"),
     [
@@ -270,6 +273,7 @@ def test_an_answer_at_a_stale_price_is_no_outcome(age_min: int, outcomes: int) -
     assert only(CandidateScored, session.send(clock(2 * STEP))).standing.outcomes == outcomes
 
 
+@pytest.mark.slow
 def test_a_candidate_that_misses_most_rounds_but_never_three_loses_its_vote() -> None:
     session = with_full_vote()
     events = session.play(18, new=lambda step: None if step % 3 else right(step))
@@ -362,6 +366,7 @@ def test_the_interval_holds_although_it_is_checked_after_every_outcome() -> None
     assert fooled(1.96 * np.sqrt(0.25 / counts)) > 0.15
 
 
+@pytest.mark.slow
 def test_the_interval_holds_for_overlapping_rounds_at_irregular_times() -> None:
     """A model without skill keeps its side for a while, and abstains while its last answer is winning."""
     random, horizon = np.random.default_rng(0), 12

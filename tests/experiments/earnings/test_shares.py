@@ -51,6 +51,7 @@ def earnings(run: Finished) -> VoterEarnings:
     return earnings_of(run)
 
 
+@pytest.mark.slow
 def test_planted_voters_get_the_shares_that_arithmetic_predicts(earnings: VoterEarnings) -> None:
     """One voter alone earns nothing, the coin with either other one earns LUCKY, and oracle with copy earns ALL."""
     assert [each.profit for each in earnings.coalitions] == [ALL, LUCKY, ALL, LUCKY, 0, 0, 0, 0]
@@ -73,6 +74,7 @@ def test_the_changed_orders_account_for_every_gain(earnings: VoterEarnings) -> N
     assert earnings.lines[1].steps[0].orders == []  # the coin only completes some quorums 100 ms earlier
 
 
+@pytest.mark.slow
 def test_a_fallback_does_not_stand_in_for_silenced_voters(tmp_path: Path) -> None:
     earnings = earnings_of(planted_run(tmp_path, {"consensus.fallback": "oracle"}))
     assert_shares(earnings, ALL / 2 - LUCKY / 6, LUCKY / 3, ALL / 2 - LUCKY / 6, 0)
@@ -84,6 +86,7 @@ def test_a_silenced_voter_is_waited_for_as_long_as_before() -> None:
     assert (type(silenced), silenced.observed_at) == (VerdictGiven, verdict.observed_at)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("votes", [True, False])
 def test_a_screen_screens_in_every_coalition(votes: bool, tmp_path: Path) -> None:
     passed = [move * (day % 2) for day, move in enumerate(MOVES)]
@@ -139,6 +142,7 @@ def test_a_worker_that_dies_is_reported(run: Finished, monkeypatch: pytest.Monke
         earnings_of(run, workers=2)
 
 
+@pytest.mark.slow
 def test_a_log_of_decisions_needs_its_recording(run: Finished, earnings: VoterEarnings, tmp_path: Path) -> None:
     recording = copytree(run.folder, tmp_path / "recording")
     brief = planted_run(tmp_path, {"on_unrecorded": "hold"}, log="decisions", verdicts=recording)
@@ -209,6 +213,7 @@ def test_a_report_with_earnings_is_still_audited(tmp_path: Path) -> None:
     assert not kept.exists()
 
 
+@pytest.mark.slow
 def test_the_conclusion_warns_of_few_trades_and_of_hindsight(earnings: VoterEarnings, tmp_path: Path) -> None:
     assert earnings.caveats == ("coin added or removed fewer than 30 trades, so its share may be luck.",)
     hosted = {"kind": "openai", "model_id": "m", "usd_per_million_prompt_tokens": 1, "usd_per_million_reply_tokens": 1}

@@ -178,6 +178,7 @@ def test_all_effects_together_leave_nothing_for_the_last_step(tmp_path: Path) ->
     assert "data          not measured" in quorum("compare", run).out
 
 
+@pytest.mark.slow
 def test_partial_fills_count_as_fills_and_are_not_split_further(tmp_path: Path) -> None:
     gap = gap_of(tmp_path, RULE, Planted(venue={"max_volume_pct": 0.1}))
     assert causes(gap) == ["fills/prices", "fills/reports"]
@@ -207,12 +208,14 @@ def test_an_added_instrument_is_a_decision_in_frames_of_any_size(
     assert split_gap(tmp_path, ARCHIVE) == gap
 
 
+@pytest.mark.slow
 def test_confirmations_reach_trades_that_have_other_ids(tmp_path: Path) -> None:
     confirm = midway(ConfirmationRequested, lambda x: command(TradeConfirmed, x.observed_at + 9, confirmation=x.id))
     book = book_with(**VOTING, risk={"confirm_above_notional": 1})
     assert causes(gap_of(tmp_path, book, Planted(leaving=confirm, clock_lag_ns=5))) == ["decisions/commands"]
 
 
+@pytest.mark.slow
 def test_a_paid_model_is_never_asked_and_what_is_unknown_is_stated(tmp_path: Path) -> None:
     model = {"kind": "openai", "model_id": "gpt-4o-mini"}
     book = book_with(**VOTING | {"models": {"m": model}})

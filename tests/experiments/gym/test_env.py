@@ -87,6 +87,7 @@ def assert_equals_replay(folder: Path, source: str, name: str, **changes: Any) -
     assert fsum(step[1] for step in steps) == pytest.approx(equity - 100_000, abs=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [DISCRETE, CONTINUOUS])
 @pytest.mark.parametrize(
     "changes",
@@ -102,16 +103,19 @@ def test_earns_what_a_model_earns(tmp_path: Path, name: str, changes: dict[str, 
     assert_equals_replay(tmp_path, MODEL, name, **changes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [DISCRETE, CONTINUOUS])
 def test_earns_what_a_rule_earns_if_nothing_is_delayed(tmp_path: Path, name: str) -> None:
     assert_equals_replay(tmp_path, RULE, name, venue={"latency_ms": 0}, strategy={"stop_atr": 2})
 
 
+@pytest.mark.slow
 def test_earns_what_a_replay_earns_on_ticks(tmp_path: Path) -> None:
     write_archive(tmp_path / "ticks", Scenario(days=1, seed=3, ticks=True, gaps=True))
     assert_equals_replay(tmp_path, MODEL, DISCRETE, archive=tmp_path / "ticks")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bar_s", [60, 180])
 def test_later_data_changes_no_step(bar_s: int) -> None:
     whole = play(make(features={"bar_s": bar_s}), trend)
@@ -167,6 +171,7 @@ def test_passes_check_env_without_warnings(name: str) -> None:
     check_env(make(name, book=commands.EXAMPLES / "btc.yaml", episode_steps=20).unwrapped)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [DISCRETE, CONTINUOUS])
 def test_vector_equals_single_environments(name: str) -> None:
     native, sync = (gymnasium.make_vec(name, 3, mode, book=BOOK, end=NOON, episode_steps=9) for mode in (None, "sync"))

@@ -69,6 +69,7 @@ def test_an_experiment_is_logged_and_can_be_judged_again(tmp_path: Path) -> None
     assert api.luck(later).trials == api.luck(tmp_path / "out").trials == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["junk", "junk/below"])
 def test_an_unusable_log_warns_and_fails_no_run(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

@@ -26,7 +26,7 @@ def test_the_same_result_is_skill_at_the_first_try_and_luck_at_the_hundredth() -
 
 def test_another_runs_edge_does_not_rub_off() -> None:
     both = np.hstack((run(0.5), run(5, seed=1)))
-    assert [judge(both, chosen, 2, 365).finding for chosen in (0, 1)] == ["explain", "skill"]
+    assert [judge(both, chosen, 2, 365).finding for chosen in (0, 1)] == ["luck", "skill"]
 
 
 @pytest.mark.parametrize("days_late", [0, 1])

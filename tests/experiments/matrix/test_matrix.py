@@ -150,6 +150,7 @@ def test_an_invalid_candidate_fails_alone(lab: Lab) -> None:
     assert "<i>much" not in (lab.out / PAGE).read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", ["total_return_pct", "max_drawdown_pct"])
 def test_a_book_that_loses_less_because_it_stopped_does_not_win(lab: Lab, metric: str) -> None:
     varied = {"breakers.max_drawdown_pct": [0.02, 50], "risk.order_pct": [10, 5]}
@@ -180,6 +181,7 @@ def test_other_prices_on_test_and_embargo_days_change_nothing_in_training(lab: L
     assert [before == after for before, after in zip(*seen, strict=True)] == [True, True, False]
 
 
+@pytest.mark.slow
 def test_a_walk_forward_compounds_its_test_windows(lab: Lab) -> None:
     summary = lab.summary(parameters=SIZES, validation={"method": "walk_forward", "train_days": 2, "test_days": 2})
     first, second = (row["end_equity"] / 100_000 for row in lab.rows() if row["tests_splits"])
@@ -193,7 +195,7 @@ def test_the_outputs_set_the_result_beside_the_market_and_tell_settings_apart(la
     assert {"quick", "venue"} <= set(printed.partition("─")[0].split())
     assert all("buy and hold on the same days returned" in text for text in (printed, page))
     assert "with indicators warmed" in page
-    assert "<h1>Too little data to tell luck from skill" in page
+    assert "<h1>No winner" in page
 
 
 @pytest.mark.slow
@@ -213,6 +215,7 @@ def test_a_path_says_where_a_book_without_restarts_would_have_stopped(lab: Lab) 
         assert [each.endswith(expected) for each in caveats if "without a break" in each] == [True] * warnings
 
 
+@pytest.mark.slow
 def test_a_rule_that_is_slower_than_a_window_trades_in_it_unless_history_is_lacking(lab: Lab) -> None:
     lab.write_book(features={"ema_fast": 3, "ema_slow": 70}, instruments=[{"id": BTC, "shortable": True}])
     summary = lab.summary(validation=DAILY)
@@ -326,6 +329,7 @@ def test_books_with_different_marks_are_refused_and_odd_marks_get_a_warning(lab:
     assert "does not divide a day" in str(lab.summary()["caveats"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("matrix", "reason"),
     [

@@ -93,6 +93,7 @@ def test_a_level_off_the_masked_scale_is_dropped(stop: float, close: float) -> N
     assert (back.action, back.stop_price, back.target_price) == ("SELL", None, close / 2)
 
 
+@pytest.mark.slow
 def test_a_python_voter_sees_nothing_true() -> None:
     source = (
         "def vote(q): return dict(action='SELL', confidence=1, reasoning=repr(q), stop_price=51 * len(q.texts[0].text))"

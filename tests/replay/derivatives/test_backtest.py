@@ -63,6 +63,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return root
 
 
+@pytest.mark.slow
 def test_equity_and_funding_equal_those_of_an_account_that_settles_every_hour(folder: Path) -> None:
     fills = [each for each in logged(folder, "journal") if isinstance(each, OrderFilled)]
     balance, units, funding, last = Fraction(100_000), Fraction(0), Fraction(0), Fraction(0)

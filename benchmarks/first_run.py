@@ -17,7 +17,11 @@ from tempfile import TemporaryDirectory
 
 ROOT = Path(__file__).parents[1]
 REPLAY = (".venv/bin/quorum", "replay", "examples/btc.yaml")
-COMMANDS = {"install": [("make", ".venv/.core")], "make demo": [("make", "demo")] * 2, "quorum replay": [REPLAY] * 2}
+COMMANDS: dict[str, list[tuple[str, ...]]] = {
+    "install": [("make", ".venv/.core")],
+    "make demo": [("make", "demo")] * 2,
+    "quorum replay": [REPLAY] * 2,
+}
 
 
 def run(command: tuple[str, ...], clone: Path, **variables: str) -> tuple[float, str]:

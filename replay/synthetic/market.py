@@ -133,7 +133,7 @@ def joined(bars: Bars, bar_min: int) -> Bars:
         high=np.maximum.reduceat(bars.high, first),
         low=np.minimum.reduceat(bars.low, first),
         close=bars.close[first + count - 1],
-        volume=np.round(np.add.reduceat(bars.volume, first), VOLUME_DECIMALS),
+        volume=np.round(np.add.reduceat(bars.volume, first), VOLUME_DECIMALS).astype(np.float64),
     )
 
 

@@ -82,7 +82,7 @@ def test_every_trained_voter_is_registered() -> None:
     assert [VOTERS[name] for name in LEARNERS] == [learner.voter for learner in LEARNERS.values()]
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @EACH
 def test_training_reproduces_the_committed_weights(learner: Learner, shared_data: Callable[[str], Path]) -> None:
     folder = shared_data("sentiment/twitter_financial_news_train.jsonl").parent

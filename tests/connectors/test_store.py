@@ -22,6 +22,7 @@ from quorum.schemas.errors import StoreError
 from tests.conftest import new_lake, on_servers, s3_client
 from tests.faultproxy import Fault, FaultProxy
 from tests.system.store import MemoryStore
+from tests.tiers import sized
 
 DATA = bytes(range(256)) * 400
 
@@ -123,21 +124,24 @@ def test_delete_removes_an_object_and_may_be_repeated(store: Store) -> None:
     assert list(store.list("")) == []
 
 
-@pytest.mark.parametrize("key", ["", "/a", "a/../b", "../a", "a/./b", "a//b", "a/"])
-def test_rejects_an_invalid_key(store: Store, key: str) -> None:
-    for call in (store.get, store.delete, lambda key: store.put(key, b""), lambda key: store.create(key, b"")):
+def test_rejects_an_invalid_key(store: Store) -> None:
+    calls = (store.get, store.delete, lambda key: store.put(key, b""), lambda key: store.create(key, b""))
+    for call, key in itertools.product(calls, ["", "/a", "a/../b", "../a", "a/./b", "a//b", "a/"]):
         with pytest.raises(StoreError, match="is not a valid object key"):
             call(key)
 
 
-@pytest.mark.slow
 @on_servers()
 def test_a_bucket_listing_of_several_pages_is_complete(s3_lake: str) -> None:
-    store = open_store(s3_lake)
+    store, page = S3Store(s3_lake), sized(10, nightly=1_000)
+    store._client.meta.events.register(
+        "provide-client-params.s3.ListObjectsV2", lambda params, **_: params.update(MaxKeys=page)
+    )
+    names = [f"{n:04}" for n in range(page + 15)]
     with ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda n: store.put(f"a/{n:04}/x", b""), range(1050)))
-    assert [each.key for each in store.list("a/")] == [f"a/{n:04}/x" for n in range(1050)]
-    assert store.folders("a/") == [f"{n:04}" for n in range(1050)]
+        list(pool.map(lambda name: store.put(f"a/{name}/x", b""), names))
+    assert [each.key for each in store.list("a/")] == [f"a/{name}/x" for name in names]
+    assert store.folders("a/") == names
 
 
 @on_servers()

@@ -20,9 +20,12 @@ from quorum.schemas.errors import FeedError
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.processing.feeding import HostSink
 from tests.patience import PATIENCE_S
+from tests.tiers import sized
 
 QUIET_S = 0.3
 """How long a check waits to see that no further event arrives."""
+SETTLE_S = sized(0.06, nightly=QUIET_S)
+"""The same after the expected events have arrived: the feed is running then, and polls every 0.05 s at most."""
 
 
 class Source(Protocol):
@@ -138,9 +141,9 @@ class Listener:
             )
             await asyncio.sleep(0.01)
 
-    async def wait_for_events(self, ids: Sequence[str], task: asyncio.Task[None]) -> None:
+    async def wait_for_events(self, ids: Sequence[str], task: asyncio.Task[None], quiet_s: float = SETTLE_S) -> None:
         await self.until(lambda: len(self.events) >= len(ids), task, f"{len(ids)} events")
-        await asyncio.sleep(QUIET_S)
+        await asyncio.sleep(quiet_s)
         assert self.ids == list(ids)
 
 
@@ -159,13 +162,13 @@ async def emits_recorded_events_once_and_in_order(case: FeedCase) -> None:
 async def emits_no_duplicates_after_a_restart(case: FeedCase) -> None:
     async with case.serve() as source:
         listener = Listener(source.feed())
-        for _ in range(2):
+        for quiet_s in (SETTLE_S, QUIET_S):
             async with listener.running() as task:
                 if not listener.events:
                     await source.publish(0, len(source.expected))
                 else:
                     await source.repeat(0, len(source.expected))
-                await listener.wait_for_events(source.expected, task)
+                await listener.wait_for_events(source.expected, task, quiet_s)
 
 
 async def recovers_from_a_disconnect_without_missing_events(case: FeedCase) -> None:

@@ -54,6 +54,7 @@ def _project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     commit()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_project")
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="git signs with ssh-keygen")
 def test_the_signed_tag_covers_the_files(tmp_path: Path) -> None:
@@ -69,6 +70,7 @@ def test_the_signed_tag_covers_the_files(tmp_path: Path) -> None:
     assert "the tag v1.0.0 exists" in obstacle("1.0.0")
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("_project")
 def test_builds_that_differ_are_not_released(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("VARIES", "1")

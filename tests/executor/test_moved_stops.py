@@ -82,6 +82,7 @@ def test_a_stop_covers_what_a_partial_exit_leaves(kind: str) -> None:
     assert case.stops() == [(Decimal("1.5"), 90)]
 
 
+@pytest.mark.slow
 def test_sessions_with_managed_positions_keep_every_invariant() -> None:
     counts: Counter[str] = Counter()
     for seed in range(40):

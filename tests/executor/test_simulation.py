@@ -13,6 +13,7 @@ from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.wishes import Rank, Wish
 from tests.executor.simulation import Session
 from tests.executor.world import Topics
+from tests.tiers import sampled
 
 MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "an order ends before its trades add up": lambda p: p.setitem(life.TRANSITIONS, ("sent", "seen_ended"), "ended"),
@@ -31,7 +32,7 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
 }
 
 
-@pytest.mark.parametrize("first", range(0, 100, 25))
+@pytest.mark.parametrize("first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in (25, 50, 75))])
 def test_sessions_keep_every_invariant(first: int) -> None:
     counts: Counter[str] = Counter()
     for seed in range(first, first + 25):
@@ -44,6 +45,7 @@ def test_sessions_keep_every_invariant(first: int) -> None:
     assert all(counts[name] for name in ("fills", "faults", "kills", "zombies", "lost", "resends"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 30])
 def test_sessions_with_an_owner_and_a_changing_venue_keep_every_invariant(first: int) -> None:
     counts: Counter[str] = Counter()
@@ -69,7 +71,8 @@ def test_a_seed_always_writes_the_same_log() -> None:
     assert one.world.fills == other.world.fills
 
 
-@pytest.mark.parametrize("name", MUTATIONS)
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sampled(MUTATIONS, every=len(MUTATIONS)))
 def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MUTATIONS[name](monkeypatch)
     with pytest.raises(AssertionError):  # noqa: PT012
@@ -85,6 +88,7 @@ def test_a_stop_does_not_close_the_lot_of_a_slice_that_filled_unseen() -> None:
     Session(3727).run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exits", [False, True])
 def test_entries_fill_only_within_their_collars(*, exits: bool) -> None:
     sessions = [Session(seed, exits=exits, collars=True) for seed in range(12)]

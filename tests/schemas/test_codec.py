@@ -26,6 +26,7 @@ from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.samples import full, sparse
 from tests.schemas.strategies import events
+from tests.schemas.test_jsonschema import validator
 
 ROOT = Path(__file__).parents[2]
 SAMPLES: tuple[Record, ...] = (
@@ -44,16 +45,18 @@ def names_of(kinds: Iterable[type]) -> list[str]:
     return [kind.__name__ for kind in kinds]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=names_of(EVENT_TYPES))
 @FEW
 @given(data=st.data())
-def test_every_event_survives_encoding_and_decoding(kind: type[Event], data: st.DataObject) -> None:
+def test_every_event_matches_its_schema_and_survives_encoding(kind: type[Event], data: st.DataObject) -> None:
     event = data.draw(events(kind))
     check(event)
     payload = encode(event)
     assert len(payload) <= MAX_RECORD_BYTES
     assert decode(payload) == event
     assert encode(decode(payload)) == payload
+    validator(kind.__name__).validate(json.loads(payload))
 
 
 @given(events(), st.randoms(use_true_random=False))
@@ -117,6 +120,7 @@ sys.stdout.write(" ".join(names) + "\\n" + encode(changed).decode())
 """
 
 
+@pytest.mark.slow
 def test_the_encoding_does_not_depend_on_the_hash_seed() -> None:
     orders, encodings = [], []
     for seed in ("1", "2", "3"):

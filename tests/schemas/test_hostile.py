@@ -219,6 +219,7 @@ def outcome(payload: bytes) -> Event | None:
         return None
 
 
+@pytest.mark.slow
 @settings(max_examples=settings().max_examples * 3)
 @given(events(), st.data())
 def test_a_field_with_any_other_value_is_decoded_or_rejected(event: Event, data: st.DataObject) -> None:
@@ -240,6 +241,7 @@ MUTATIONS: list[Callable[[bytearray, int, int], None]] = [
 ]
 
 
+@pytest.mark.slow
 @settings(max_examples=settings().max_examples * 5)
 @given(events(), st.data())
 def test_damaged_events_are_decoded_or_rejected(event: Event, data: st.DataObject) -> None:

@@ -10,8 +10,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
 from quorum.schemas.base import Event
@@ -19,10 +17,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.bounds import BAD_NUMBERS, CASES, GOOD_NUMBERS, as_type_of, changed, fields_of
 from tests.schemas.samples import GOLDEN, full, golden_lines
-from tests.schemas.strategies import events
 
 DOCS = Path(__file__).parents[2] / "docs"
-FEW = settings(max_examples=settings().max_examples // 5)
 NAMES = [kind.__name__ for kind in EVENT_TYPES]
 
 
@@ -68,14 +64,6 @@ def test_golden_events_match_their_own_schema_and_no_other(path: Path) -> None:
         assert [name for name in NAMES if validator(name).is_valid(json.loads(line))] == [path.stem]
 
 
-@pytest.mark.parametrize("kind", EVENT_TYPES, ids=NAMES)
-@FEW
-@given(data=st.data())
-def test_every_valid_event_matches_its_schema(kind: type[Event], data: st.DataObject) -> None:
-    event = data.draw(events(kind))
-    assert fits(event), list(validator(kind.__name__).iter_errors(json.loads(encode(event))))
-
-
 @pytest.mark.parametrize(("path", "rule"), CASES)
 def test_schemas_contain_the_bounds_of_numbers(path: str, rule: str) -> None:
     for number in BAD_NUMBERS[rule]:
@@ -88,16 +76,14 @@ def test_schemas_contain_the_bounds_of_numbers(path: str, rule: str) -> None:
 
 @pytest.mark.parametrize("path", fields_of(Decimal))
 def test_schemas_accept_decimals_only_as_well_formed_strings(path: str) -> None:
-    for text in ("NaN", "Infinity", "1E+2", "1e-7", " 1", "1_0", "+1", ".5", "01", "1.", "", "-"):
-        event = json.loads(encode(changed(path, Decimal(1))[0]))
-        holder, field = location_of(event, path)
-        holder[field] = text
-        assert not validator(event["type"]).is_valid(event), text
-        holder[field] = 1.5
-        assert not validator(event["type"]).is_valid(event)
-        for good in ("1", "0.50", "0.00000012", "1.2E-7", "1" * 12):
-            holder[field] = good
-            assert validator(event["type"]).is_valid(event), good
+    event = json.loads(encode(changed(path, Decimal(1))[0]))
+    holder, field = location_of(event, path)
+    for bad in ("NaN", "Infinity", "1E+2", "1e-7", " 1", "1_0", "+1", ".5", "01", "1.", "", "-", 1.5):
+        holder[field] = bad
+        assert not validator(event["type"]).is_valid(event), bad
+    for good in ("1", "0.50", "0.00000012", "1.2E-7", "1" * 12):
+        holder[field] = good
+        assert validator(event["type"]).is_valid(event), good
 
 
 def location_of(event: dict[str, Any], path: str) -> tuple[dict[str, Any], str]:

@@ -9,6 +9,8 @@ import pytest
 
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.slow
+
 RACE = """
 import contextlib, sys, threading
 import msgspec

@@ -42,6 +42,7 @@ def unthrottled(name: str, urls: dict[str, str]) -> Any:
     exchange = connect(name)
     exchange.urls["api"] |= urls
     exchange.rateLimit = 0.1
+    exchange.timeout_on_exit = 0
     exchange.tokenBucket = {}
     exchange.init_throttler()
     if name == "binance":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -23,6 +24,7 @@ from quorum.schemas.errors import ArchiveError, VenueError
 from tests.connectors.backfill.exchanges import CUT, MINUTE_MS, Fault, Market
 from tests.connectors.backfill.fetching import DAY_MS, START_MS, candles, fetch, listing, request_for
 from tests.connectors.importers.files import imported, rows, text_file
+from tests.tiers import sized
 
 HOUR_MS = 60 * MINUTE_MS
 HOLES = (7, 8, 9, 1_000, 2_500, 2_501)
@@ -30,6 +32,7 @@ HOLES = (7, 8, 9, 1_000, 2_500, 2_501)
 FROM_MS = START_MS + 8 * DAY_MS
 MONTH = request_for("binance", "bars", FROM_MS, FROM_MS + 11 * DAY_MS)
 """From 23 January to 3 February 2024: one monthly file and two daily files."""
+HOURS = request_for("binance", "trades", START_MS, START_MS + 6 * HOUR_MS)
 
 
 @pytest.fixture(autouse=True)
@@ -40,6 +43,27 @@ def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def bars_of_month() -> Market:
     return Market(candles=candles(11 * 1440 + 90, *HOLES, start=FROM_MS - HOUR_MS))
+
+
+def trades_of_hours() -> Market:
+    """Return over six hours of trades, on 16 pages."""
+    return Market(trades=[(i, START_MS + i * 15_000, 100.0 + i % 9, 1.0, False) for i in range(1_600)], page=100)
+
+
+@pytest.fixture(scope="module")
+def month(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An archive with the bars of MONTH, fetched in one run without faults."""
+    root = tmp_path_factory.mktemp("month")
+    fetch(root, bars_of_month(), MONTH)
+    return root
+
+
+@pytest.fixture(scope="module")
+def hours(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The same with the trades of HOURS."""
+    root = tmp_path_factory.mktemp("hours")
+    fetch(root, trades_of_hours(), HOURS)
+    return root
 
 
 def dense(count: int, start: int = START_MS) -> list[tuple[int, int, float, float, bool]]:
@@ -84,16 +108,15 @@ def test_missing_candles_at_both_ends_are_counted(tmp_path: Path) -> None:
     assert (outcome.gaps.holes, outcome.gaps.missing, outcome.rows) == (2, 20, 1420)
 
 
-def test_short_pages_give_the_same_files_as_full_ones(tmp_path: Path) -> None:
-    fetch(tmp_path / "whole", bars_of_month(), MONTH)
+def test_short_pages_give_the_same_files_as_full_ones(month: Path, tmp_path: Path) -> None:
     market = bars_of_month()
     market.page = 170
-    fetch(tmp_path / "cut", market, MONTH)
-    assert listing(tmp_path / "cut") == listing(tmp_path / "whole")
+    fetch(tmp_path, market, MONTH)
+    assert listing(tmp_path) == listing(month)
 
 
-def test_bars_in_the_archive_are_not_fetched_again(tmp_path: Path) -> None:
-    fetch(tmp_path, bars_of_month(), MONTH)
+def test_bars_in_the_archive_are_not_fetched_again(month: Path, tmp_path: Path) -> None:
+    shutil.copytree(month, tmp_path, dirs_exist_ok=True)
     before, market = listing(tmp_path), bars_of_month()
     outcome = fetch(tmp_path, market, MONTH)
     assert (outcome.fetched, outcome.rows, market.asked["/klines"]) == ([], 0, 0)
@@ -103,24 +126,22 @@ def test_bars_in_the_archive_are_not_fetched_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("days", [[1], [3, 4, 9], [7, 8, 10]])
-def test_fetching_in_steps_gives_the_same_files_as_at_once(days: list[int], tmp_path: Path) -> None:
-    fetch(tmp_path / "whole", bars_of_month(), MONTH)
+def test_fetching_in_steps_gives_the_same_files_as_at_once(days: list[int], month: Path, tmp_path: Path) -> None:
     for day in days:
         bit = request_for("binance", "bars", FROM_MS, FROM_MS + day * DAY_MS + 90_000)
         fetch(tmp_path / "bits", bars_of_month(), bit)
     market = bars_of_month()
     fetch(tmp_path / "bits", market, MONTH)
-    assert listing(tmp_path / "bits") == listing(tmp_path / "whole")
+    assert listing(tmp_path / "bits") == listing(month)
     assert market.asked["/klines"] <= 4 + (11 - max(days)) * 1440 // 1000
 
 
 def test_later_runs_complete_the_trades_of_a_partial_hour(tmp_path: Path) -> None:
-    trades = [(i, START_MS + i * 1_500, 100.0 + i % 9, 1.0, False) for i in range(12_000)]
     for name, runs in (("whole", (250,)), ("rising", (95, 97, 250)), ("again", (250, 95, 97))):
         for minutes in runs:
             request = request_for("binance", "trades", START_MS, START_MS + minutes * MINUTE_MS)
-            fetch(tmp_path / name, Market(trades=trades), request)
-    assert len(rows(tmp_path / "whole", "trades")) == 10_000
+            fetch(tmp_path / name, trades_of_hours(), request)
+    assert len(rows(tmp_path / "whole", "trades")) == 1_000
     assert listing(tmp_path / "again") == listing(tmp_path / "whole") == listing(tmp_path / "rising")
 
 
@@ -141,15 +162,12 @@ def refusing_from(number: int) -> Fault:
     return lambda asked: (503, b"", {}) if asked >= number else None
 
 
-@pytest.mark.parametrize("number", [3, 5, 12, 17, 20, 60])
+@pytest.mark.parametrize("number", [3, 5, 12, 17, 20, pytest.param(60, marks=pytest.mark.nightly)])
 @pytest.mark.parametrize("kind", ["bars", "trades"])
 def test_an_interrupted_backfill_resumes_to_identical_files(
-    number: int, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    number: int, kind: str, month: Path, hours: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    request = MONTH if kind == "bars" else request_for("binance", "trades", START_MS, START_MS + 6 * HOUR_MS)
-    trades = [(i, START_MS + i * 1_500, 100.0 + i % 9, 1.0, False) for i in range(16_000)]
-    whole, cut = (Market(candles=bars_of_month().candles, trades=trades) for _ in range(2))
-    fetch(tmp_path / "whole", whole, request)
+    request, cut, whole = (MONTH, bars_of_month(), month) if kind == "bars" else (HOURS, trades_of_hours(), hours)
     monkeypatch.setattr(venue_module, "TRIES", 2)
     cut.fault = refusing_from(number)
     try:
@@ -158,7 +176,7 @@ def test_an_interrupted_backfill_resumes_to_identical_files(
         assert "after 2 tries" in str(error)  # noqa: PT017 - a fetch may finish before its fault is due
     cut.fault = lambda _: None
     fetch(tmp_path / "cut", cut, request)
-    assert listing(tmp_path / "cut") == listing(tmp_path / "whole")
+    assert listing(tmp_path / "cut") == listing(whole)
 
 
 def sometimes(answer: tuple[int, bytes, dict[str, str]]) -> Fault:
@@ -176,12 +194,13 @@ def sometimes(answer: tuple[int, bytes, dict[str, str]]) -> Fault:
         (502, b"<html>bad gateway</html>", {}),
     ],
 )
-def test_failed_responses_lose_no_candles(answer: tuple[int, bytes, dict[str, str]], tmp_path: Path) -> None:
-    fetch(tmp_path / "whole", bars_of_month(), MONTH)
+def test_failed_responses_lose_no_candles(
+    answer: tuple[int, bytes, dict[str, str]], month: Path, tmp_path: Path
+) -> None:
     market = bars_of_month()
     market.fault = sometimes(answer)
     fetch(tmp_path / "faulty", market, MONTH)
-    assert listing(tmp_path / "faulty") == listing(tmp_path / "whole")
+    assert listing(tmp_path / "faulty") == listing(month)
 
 
 def test_waits_as_long_as_the_retry_after_header_says(tmp_path: Path) -> None:
@@ -210,11 +229,11 @@ def test_a_permanent_error_of_the_exchange_stops_the_backfill(tmp_path: Path) ->
 
 @pytest.mark.parametrize("exchange", ["binance", "kraken"])
 def test_many_trades_with_equal_times_are_fetched_exactly_once(exchange: str, tmp_path: Path) -> None:
-    trades = dense(60)
+    trades = dense(sized(6, nightly=60))
     unit = 1
     if exchange == "kraken":  # times in ns, each with 400 trades: more than a page at one time cannot be fetched
         unit = NS_PER_MS
-        trades = [(i, START_MS * unit + i // 400 * 1_000_000_000, 100.0, 1.0, i % 2 == 0) for i in range(40_000)]
+        trades = [(i, START_MS * unit + i // 400 * 1_000_000_000, 100.0, 1.0, i % 2 == 0) for i in range(len(trades))]
     outcome = fetch(tmp_path, Market(trades=trades), request_for(exchange, "trades", START_MS, START_MS + HOUR_MS))
     held = rows(tmp_path, "trades")
     assert [row["number"] for row in held] == list(range(len(trades)))
@@ -283,18 +302,17 @@ def test_progress_adds_up_to_the_requested_span(tmp_path: Path) -> None:
         assert min(steps, default=0) >= 0
 
 
-def test_a_backfill_resumed_in_a_bucket_equals_one_in_a_folder(s3_lake: str, tmp_path: Path) -> None:
+def test_a_backfill_resumed_in_a_bucket_equals_one_in_a_folder(s3_lake: str, month: Path) -> None:
     bucket = open_store(s3_lake)
-    fetch(tmp_path, bars_of_month(), MONTH)
     fetch(bucket, bars_of_month(), request_for("binance", "bars", FROM_MS, FROM_MS + 3 * DAY_MS))
     fetch(bucket, bars_of_month(), MONTH)
-    assert {each.key: bucket.get(each.key) for each in bucket.list("")} == listing(tmp_path)
-    assert check_archive(bucket) == check_archive(FolderStore(tmp_path))
+    assert {each.key: bucket.get(each.key) for each in bucket.list("")} == listing(month)
+    assert check_archive(bucket) == check_archive(FolderStore(month))
     assert [each.rows.sum() for each in coverage(bucket)] == [11 * 1440 - 3]
 
 
-def test_rejects_an_invalid_state_file(tmp_path: Path) -> None:
-    fetch(tmp_path, bars_of_month(), MONTH)
+def test_rejects_an_invalid_state_file(month: Path, tmp_path: Path) -> None:
+    shutil.copytree(month, tmp_path, dirs_exist_ok=True)
     (state,) = tmp_path.glob("_backfill/*.json")
     state.write_text('{"whole": [["soon", "later"]]}')
     with pytest.raises(ArchiveError, match=r"is not a backfill state .*delete it"):

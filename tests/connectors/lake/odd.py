@@ -37,12 +37,18 @@ _stamped: st.SearchStrategy[dict[str, Any]] = st.one_of(
 )
 
 
+def _either(draw: st.DrawFn, *choices: Any) -> Any:
+    """Draw one of these values, or from one of these strategies. Building `one_of` per record takes much longer."""
+    chosen = choices[draw(st.integers(0, len(choices) - 1))]
+    return draw(chosen) if isinstance(chosen, st.SearchStrategy) else chosen
+
+
 @st.composite
 def _envelope(draw: st.DrawFn, kind: str) -> dict[str, Any]:
     key, at = draw(st.sampled_from(KEYS)), draw(_times)
     number = draw(st.integers(0, 2**63 - 1))
     return {
-        "id": draw(st.one_of(st.just(f"{key}/{kind}/{number}"), _ids)),
+        "id": _either(draw, f"{key}/{kind}/{number}", _ids),
         "key": key,
         "occurred_at": at,
         "observed_at": at + draw(st.integers(0, NS_PER_S)),
@@ -58,9 +64,7 @@ def _trades(draw: st.DrawFn) -> Event:
 @st.composite
 def _quotes(draw: st.DrawFn) -> Event:
     bid, ask = sorted([draw(_prices), draw(_prices)])
-    sizes: dict[str, Any] = {
-        name: draw(st.one_of(st.just(0.0), st.just(-0.0), _sizes)) for name in ("bid_size", "ask_size")
-    }
+    sizes: dict[str, Any] = {name: _either(draw, 0.0, -0.0, _sizes) for name in ("bid_size", "ask_size")}
     return QuoteTicked(**draw(_envelope("quote")), bid=bid, ask=ask, **sizes)
 
 
@@ -95,6 +99,10 @@ def _commands(draw: st.DrawFn) -> Event:
 
 _EVENTS = {"ticks": st.one_of(_trades(), _quotes()), "bars": _bars(), "control": _commands()}
 _EVENTS |= {"tweets": _texts(), "news": _texts(), "funding": events(FundingSettled)}
+_any_event = st.one_of(*_EVENTS.values())
+_foreign_keys = (st.none(), st.just(b""), st.binary(max_size=5))
+_foreign_headers = st.lists(st.tuples(st.text(max_size=5), st.one_of(st.none(), st.binary(max_size=5))), max_size=3)
+_foreign_values = (st.none(), st.just(b""), st.binary(max_size=20), _any_event.map(encode))
 
 
 def _strange(value: bytes) -> list[bytes]:
@@ -117,29 +125,18 @@ def kafka_record(draw: st.DrawFn, topic: str) -> KafkaRecord:
     event = draw(_EVENTS[topic])
     value = encode(event)
     event_headers = headers_of(event)
-    keys = st.one_of(st.just(key_of(event)), st.none(), st.just(b""), st.binary(max_size=5))
-    foreign = st.lists(st.tuples(st.text(max_size=5), st.one_of(st.none(), st.binary(max_size=5))), max_size=3)
-    values = st.one_of(
-        st.just(value),
-        st.just(value),
-        st.sampled_from(_strange(value)),
-        st.none(),
-        st.just(b""),
-        st.binary(max_size=20),
-        st.just(encode(draw(st.one_of(*_EVENTS.values())))),
-    )
-    headers = packed(
-        draw(st.one_of(st.just(event_headers), st.just([]), foreign, st.just([*event_headers, ("type", None)])))
-    )
-    stamp = draw(st.one_of(st.just(event.observed_at // 1_000_000), st.sampled_from([-1, 0, 2**62, -(2**62)])))
-    return KafkaRecord(0, stamp, draw(st.integers(0, 2)), draw(keys), headers, draw(values))
+    key = _either(draw, key_of(event), *_foreign_keys)
+    headers = packed(_either(draw, event_headers, [], _foreign_headers, [*event_headers, ("type", None)]))
+    stamp = _either(draw, event.observed_at // 1_000_000, st.sampled_from([-1, 0, 2**62, -(2**62)]))
+    stored = _either(draw, value, value, st.sampled_from(_strange(value)), *_foreign_values)
+    return KafkaRecord(0, stamp, draw(st.integers(0, 2)), key, headers, stored)
 
 
 @st.composite
 def _frames(draw: st.DrawFn) -> bytes | None:
     """Draw the value of a journal record."""
     lines = []
-    for event in draw(st.lists(st.one_of(*_EVENTS.values()), max_size=5)):
+    for event in draw(st.lists(_any_event, max_size=5)):
         book = draw(st.sampled_from(["btc", "eth", "btc", "eth", "../up", ""]))
         at = event.observed_at
         stamped = ClockTicked(id=event.id, key=event.key, occurred_at=at, observed_at=at, book=book, seq=1)

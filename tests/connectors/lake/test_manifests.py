@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,10 @@ from tests.connectors.lake.lakes import Crash, Dying, fill, segments, small_lake
 
 TICKS = segments("ticks", 4)
 FAR_NS = 2**62
+crashing = pytest.mark.parametrize(
+    "after", [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.nightly)]
+)
+"""A crash after one change leaves the same files as a crash before the next."""
 
 
 def archive(store: FolderStore) -> None:
@@ -30,7 +35,7 @@ def archive(store: FolderStore) -> None:
         at = next_
 
 
-@pytest.mark.parametrize("after", [False, True])
+@crashing
 def test_a_crash_while_archiving_leaves_no_gaps_or_duplicates(tmp_path: Path, after: bool) -> None:
     records = [record for _, _, some in TICKS for record in some]
     changes = 0
@@ -53,13 +58,13 @@ def test_a_crash_while_archiving_leaves_no_gaps_or_duplicates(tmp_path: Path, af
     assert changes > 30
 
 
-@pytest.mark.parametrize("after", [False, True])
+@crashing
 def test_a_crash_during_compaction_loses_no_records(tmp_path: Path, after: bool) -> None:
+    fill(FolderStore(tmp_path / "filled"), "ticks", 0, TICKS)
     changes = 0
     while True:
         changes += 1
-        root = tmp_path / f"{changes}"
-        fill(FolderStore(root), "ticks", 0, TICKS)
+        root = shutil.copytree(tmp_path / "filled", tmp_path / f"{changes}")
         dying = Dying(root, changes, after=after)
         manifests = [link.manifest for link in read_partition(dying, "ticks", 0).links]
         try:

@@ -41,8 +41,9 @@ def store_in(tmp_path: Path) -> FolderStore:
     return FolderStore(tmp_path / secrets.token_hex(4))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topic", TOPICS)
-def test_records_survive_a_round_trip_through_the_lake(topic: str, tmp_path: Path) -> None:
+def test_records_survive_the_lake_and_a_replay_reads_every_valid_event(topic: str, tmp_path: Path) -> None:
     @fresh
     @given(records(topic))
     def come_back(given_records: list[KafkaRecord]) -> None:
@@ -53,28 +54,22 @@ def test_records_survive_a_round_trip_through_the_lake(topic: str, tmp_path: Pat
         assert manifest.rows == len(given_records)
         again = files_of(topic, 2, 100, raw_table(2, given_records))
         assert [(file.name, store.get(file.name)) for file in again] == [(file.name, file.data) for file in again]
+        if topic != "journal":
+            assert_a_replay_reads_only_the_events(store, topic, given_records)
 
     come_back()
 
 
-@pytest.mark.parametrize("topic", ["ticks", "bars", "funding", "tweets", "news", "control"])
-def test_a_replay_reads_every_valid_event_and_nothing_else(topic: str, tmp_path: Path) -> None:
-    @fresh
-    @given(records(topic))
-    def are_read(given_records: list[KafkaRecord]) -> None:
-        store = store_in(tmp_path)
-        Chain(store, topic, 2).commit(100, 200, given_records)
-        events = [event for record in given_records if (event := event_of(topic, record)) is not None]
-        root = Path(store.where) / "raw"
-        found = find_files(root, 0, 2**62) if (root / topic).is_dir() else []
-        rows = [table for file in found for table in tables(file)]
-        assert sum(table.num_rows for table in rows) == len(events)
-        for file in found:
-            times = [at for table in tables(file) for at in table["observed_at"].to_pylist()]
-            assert times == sorted(times)
-            assert not times or file.lo <= times[0] <= times[-1] < file.hi
-
-    are_read()
+def assert_a_replay_reads_only_the_events(store: FolderStore, topic: str, written: list[KafkaRecord]) -> None:
+    events = [event for record in written if (event := event_of(topic, record)) is not None]
+    root = Path(store.where) / "raw"
+    rows = 0
+    for file in find_files(root, 0, 2**62) if (root / topic).is_dir() else []:
+        times = [at for table in tables(file) for at in table["observed_at"].to_pylist()]
+        assert times == sorted(times)
+        assert not times or file.lo <= times[0] <= times[-1] < file.hi
+        rows += len(times)
+    assert rows == len(events)
 
 
 @pytest.mark.parametrize("topic", ["ticks", "control", "journal"])

@@ -80,12 +80,14 @@ def test_every_changed_or_missing_byte_is_noticed() -> None:
     assert 0 < count_regular(found) < len(found)
 
 
+@pytest.mark.slow
 @slow
 @given(st.lists(st.from_regex(r"[0-9]{1,13}\.0{0,6}[0-9]{1,16}", fullmatch=True), max_size=50))
 def test_any_decimal_gives_the_same_bits(prices: list[str]) -> None:
     count_regular([changed(trade(), "2.5", price) for price in prices])
 
 
+@pytest.mark.slow
 @slow
 @given(records("ticks"))
 def test_any_records_give_the_same_files(found: list[KafkaRecord]) -> None:

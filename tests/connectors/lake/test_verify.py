@@ -19,9 +19,10 @@ from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from tests.connectors.lake.lakes import everything, fill, segments, small_lake
+from tests.tiers import sized
 
 TAMPERINGS = min(2 * settings().max_examples, 1_000)
-"""200, or 1,000 with HYPOTHESIS_PROFILE=deep."""
+"""80, 200 in the nightly tier, or 1,000 with HYPOTHESIS_PROFILE=deep."""
 Tampering = Callable[[random.Random, FolderStore, list[str]], str]
 
 
@@ -99,6 +100,7 @@ def lake(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return root
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compacted", [False, True])
 def test_verify_names_the_segment_of_every_random_tampering(lake: Path, tmp_path: Path, compacted: bool) -> None:
     source = tmp_path / "source"
@@ -161,14 +163,16 @@ def drop_newest(store: FolderStore) -> None:
     store.put(f"{folder}head", encode(Head(f"{folder}{links[-2].manifest.first:020d}.json", links[-2].sha256)))
 
 
+@pytest.mark.slow
 def test_verify_finds_no_faults_during_writes_and_compaction(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
-    found = segments("ticks", 40)
+    count = sized(16, nightly=40)
+    found = segments("ticks", count)
     fill(store, "ticks", 0, found[:1])
 
     def work() -> None:
-        for lo in range(1, 40, 13):
-            fill(store, "ticks", 0, found[lo : lo + 13])
+        for lo in range(1, count, count // 3):
+            fill(store, "ticks", 0, found[lo : lo + count // 3])
             manifests = [link.manifest for link in read_partition(store, "ticks", 0).links]
             compact(store, "ticks", 0, manifests, 2**62)
 
@@ -179,7 +183,7 @@ def test_verify_finds_no_faults_during_writes_and_compaction(tmp_path: Path) -> 
         faults += verify(store).faults
     thread.join()
     assert faults == []
-    assert verify(store, deep=True).segments == 40
+    assert verify(store, deep=True).segments == count
 
 
 def test_verify_checks_only_the_requested_topics(lake: Path, tmp_path: Path) -> None:

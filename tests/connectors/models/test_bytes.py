@@ -17,6 +17,9 @@ from quorum.schemas.checks import check
 from tests.connectors.models.asking import Desk, keys, question, settings_of
 from tests.connectors.models.faults import GOOD, vote
 from tests.connectors.models.servers import PROSE, VOTE, WIRES, Response, Server, Wire, serving
+from tests.tiers import sized
+
+pytestmark = pytest.mark.slow
 
 __all__ = ["keys"]
 
@@ -74,7 +77,7 @@ def test_any_response_bytes_yield_an_opinion_or_a_failure(
     desk = Desk(settings_of(wire, server))
     seen: dict[type[Any], int] = {Opinion: 0, Failure: 0}
 
-    @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=sized(60, nightly=150), deadline=None, suppress_health_check=list(HealthCheck))
     @given(st.lists(_answers(wire), min_size=1, max_size=2))
     def holds(script: list[Response]) -> None:
         server.plays(script)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self
@@ -11,6 +11,7 @@ from warnings import catch_warnings, simplefilter
 
 import duckdb
 import pyarrow as pa
+import pyarrow.dataset as ds
 
 from quorum.connectors.files.plain import check_plain
 from quorum.connectors.lake.columns import kind_of
@@ -67,10 +68,10 @@ class Database:
     A view is created when a query first needs it: creating all of them takes half a second.
     """
 
-    def __init__(self, connection: duckdb.DuckDBPyConnection, views: Iterable[tuple[str, str]]) -> None:
+    def __init__(self, connection: duckdb.DuckDBPyConnection, views: Mapping[str, str | ds.Dataset]) -> None:
         self._connection = connection
         self._pending = dict(views)
-        """The queries of the views that do not exist yet, by name."""
+        """The query or the files of each view that does not exist yet."""
 
     def __enter__(self) -> Self:
         return self
@@ -98,10 +99,14 @@ class Database:
             return self.run(query)
         return Answer(self._connection)
 
-    def _create(self, names: Iterable[str]) -> None:
-        for name in sorted(self._pending.keys() & names):
-            statement = f'CREATE VIEW "{name}" AS {self._pending.pop(name)}'
-            _run_interruptible(self._connection, self._connection.execute, statement)
+    def _create(self, names: Container[str]) -> None:
+        """Create these views, after the ones that they read."""
+        for name, view in [(name, self._pending.pop(name)) for name in list(self._pending) if name in names]:
+            if isinstance(view, str):
+                self._create({word for word in _words(view) if word.startswith(FILES)})
+                _run_interruptible(self._connection, self._connection.execute, f'CREATE VIEW "{name}" AS {view}')
+            else:
+                self._connection.register(name, view)
 
 
 def _words(query: str) -> set[str]:
@@ -129,13 +134,11 @@ def lake_database(store: Store, query: str) -> Database:
     }
     if "ticks" in words:
         kinds |= {"trades", "quotes"}
-    database = _connect()
+    files = {}
     for table in TABLES:
         is_mentioned = table.name in kinds or sql_name(table.name) in words
-        database.register(
-            f"{FILES}{sql_name(table.name)}", dataset(store, table) if is_mentioned else empty_dataset(table)
-        )
-    return Database(_sandboxed(database, []), lake_views())
+        files[f"{FILES}{sql_name(table.name)}"] = dataset(store, table) if is_mentioned else empty_dataset(table)
+    return Database(_sandbox([]), files | dict(lake_views()))
 
 
 def run_database(root: Path) -> Database:
@@ -146,7 +149,7 @@ def run_database(root: Path) -> Database:
     if not paths:
         raise ArchiveError(f"{root}: contains no run log; `quorum replay` writes one, except with --log none")
     logs = {topic: _lines(path) for topic, path in paths.items() if path.stat().st_size}
-    return Database(_sandboxed(_connect(), list(paths.values())), run_views(logs))
+    return Database(_sandbox(list(paths.values())), dict(run_views(logs)))
 
 
 def sentence(error: Exception) -> str:
@@ -154,14 +157,11 @@ def sentence(error: Exception) -> str:
     return " ".join(str(error).partition("\n\nLINE ")[0].split())
 
 
-def _connect() -> duckdb.DuckDBPyConnection:
+def _sandbox(readable: list[Path]) -> duckdb.DuckDBPyConnection:
+    """Return a connection that can open only these files."""
     database = duckdb.connect(":memory:")
     for macro in MACROS:
         database.execute(macro)
-    return database
-
-
-def _sandboxed(database: duckdb.DuckDBPyConnection, readable: list[Path]) -> duckdb.DuckDBPyConnection:
     if readable:
         listed = ", ".join(_quoted(str(path)) for path in readable)
         database.execute(f"SET allowed_paths = [{listed}]")

@@ -23,6 +23,7 @@ from quorum.streams.paper.state import Offsets
 from tests.replay.test_exchange_properties import Case, cases
 from tests.streams.accounts import with_account
 from tests.streams.papers import History, kinds, replayed, simulate
+from tests.tiers import sized
 
 
 class Topics:
@@ -147,7 +148,8 @@ def test_matches_the_simulated_exchange_on_random_orders(case: Case) -> None:
     assert in_one_pass(history) == in_time(history.answers)
 
 
-@settings(max_examples=30)
+@pytest.mark.slow
+@settings(max_examples=sized(12, nightly=30))
 @given(seed=st.integers(0, 2**32))
 def test_reordered_and_repeated_records_do_not_change_the_fills(history: History, seed: int) -> None:
     fills = Topics(history, Random(seed)).run()
@@ -155,7 +157,8 @@ def test_reordered_and_repeated_records_do_not_change_the_fills(history: History
     assert in_time(sorted(fills, key=_id)) == in_time(sorted(history.answers, key=_id))
 
 
-@settings(max_examples=60)
+@pytest.mark.slow
+@settings(max_examples=sized(24, nightly=60))
 @given(seed=st.integers(0, 2**32))
 def test_crashes_neither_lose_nor_repeat_fills(history: History, seed: int) -> None:
     fills = Topics(history, Random(seed)).run(faults=True)
@@ -169,6 +172,7 @@ def test_crashes_on_random_markets_neither_lose_nor_repeat_fills(case: Case, see
     assert sorted(map(encode, fills)) == sorted(map(encode, history.answers))
 
 
+@pytest.mark.slow
 @settings(max_examples=10)
 @given(seed=st.integers(0, 2**32))
 def test_a_lagging_desk_neither_exhausts_memory_nor_loses_fills(history: History, seed: int) -> None:

@@ -69,6 +69,7 @@ def test_a_failing_role_is_restarted_while_the_others_run(
     assert bool(crashes.CRASHES) != isinstance(error, KafkaError)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("command", "name"), [("part", "archiver"), ("thread", "helper")])
 def test_a_command_in_which_something_has_crashed_does_not_exit_with_0(command: str, name: str) -> None:
     ended = subprocess.run([sys.executable, "-c", COMMAND, command], capture_output=True, text=True, check=False)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from quorum.connectors.processed.build import build
-from quorum.connectors.query.database import lake_database, run_database
+from quorum.connectors.query.database import Database, lake_database, run_database
 from quorum.connectors.query.worked import WORKED
 from quorum.connectors.store.protocol import FolderStore, Listed, Store
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
@@ -26,6 +25,12 @@ def lake(tmp_path_factory: pytest.TempPathFactory) -> FolderStore:
     store = write_lake(tmp_path_factory.mktemp("lake"), EVENTS)
     build(store)
     return store
+
+
+@pytest.fixture(scope="module", params=["lake", "run"])
+def database(request: pytest.FixtureRequest, lake: FolderStore) -> Iterator[Database]:
+    with lake_database(lake, "ticks") if request.param == "lake" else run_database(SESSION) as opened:
+        yield opened
 
 
 class Bucket:
@@ -125,12 +130,10 @@ CHANGES = [
 
 
 @pytest.mark.parametrize("query", HOSTILE + CHANGES)
-def test_a_query_cannot_read_other_files_or_change_anything(lake: FolderStore, tmp_path: Path, query: str) -> None:
-    text = query.format(root=SESSION, tmp=tmp_path)
-    for ask in (partial(asked, lake), partial(ran, SESSION)):
-        with pytest.raises(QueryError) as refusal:
-            ask(text)
-        assert "\n" not in str(refusal.value)
+def test_a_query_cannot_read_other_files_or_change_anything(database: Database, tmp_path: Path, query: str) -> None:
+    with pytest.raises(QueryError) as refusal:
+        list(database.run(query.format(root=SESSION, tmp=tmp_path)).rows())
+    assert "\n" not in str(refusal.value)
     assert not (tmp_path / "made").exists()
 
 

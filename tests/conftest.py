@@ -18,7 +18,7 @@ from hypothesis.internal.conjecture import providers
 from benchmarks.realdata import REAL_DATA
 from quorum import jit
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
-from tests.tiers import sized
+from tests.tiers import TIER, sized
 
 MISSING_DATA = "missing data: "
 
@@ -33,9 +33,10 @@ if settings().derandomize:
     # Hypothesis also draws the literals of our imported modules. Examples would depend on which tests ran before.
     pytest.MonkeyPatch().setattr(providers, "is_local_module_file", lambda _: False)
 
-# Tests run machine code, and the commands that they start decide for themselves. QUORUM_KERNELS sets the mode of both.
+# Tests run machine code, except in the quick tier, which must not wait for the compiler. The commands that tests start
+# decide for themselves. QUORUM_KERNELS sets the mode of both.
 if "QUORUM_KERNELS" not in os.environ:
-    jit.process.forced = "compiled"
+    jit.process.forced = "interpreted" if TIER == "quick" else "compiled"
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make test &`; some tests send SIGINT
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -160,6 +160,7 @@ def dependencies(found: Sequence[Source]) -> dict[str, set[str]]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("folder", [*MAY_IMPORT, *sorted(UNSHIPPED), "deploy"])
 def test_packages_are_imported_only_through_quorum(folder: str) -> None:
     """Importing `agents` instead of `quorum.agents` would work in tests, but load every module a second time."""

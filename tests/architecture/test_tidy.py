@@ -46,6 +46,7 @@ def test_functions_are_short(folder: str) -> None:
     assert [violation for source in sources(folder) for violation in length_violations(source)] == []
 
 
+@pytest.mark.slow
 def test_no_tracked_file_contains_a_registry_url_or_a_local_path() -> None:
     found: list[str] = []
     for path in tracked_files():

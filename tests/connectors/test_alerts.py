@@ -194,6 +194,7 @@ def test_email_has_a_fixed_id_and_sends_its_password_only_over_tls(monkeypatch: 
     assert mail.get_content().splitlines() == MESSAGE.plain.splitlines()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("s3_lake")
 def test_a_fifo_topic_of_sns_drops_the_repeat(s3_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ENDPOINT_URL", s3_server)

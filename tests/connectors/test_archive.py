@@ -24,6 +24,7 @@ def listing(root: Path) -> dict[str, bytes]:
     return {str(path.relative_to(root)): path.read_bytes() for path in sorted(root.rglob("*.*"))}
 
 
+@pytest.mark.slow
 def test_bars_are_stored_sorted_in_monthly_folders(tmp_path: Path) -> None:
     last = bar(day=17, minute=1439)  # closes at midnight on 1 August, so it belongs to August
     days = list(range(0, 17, 2)) + list(range(19, 33, 2))
@@ -92,6 +93,7 @@ def test_columns_are_encoded_to_suit_their_values(tmp_path: Path) -> None:
     assert "DELTA_BINARY_PACKED" in group.column(1).encodings
 
 
+@pytest.mark.slow
 @given(
     prices=st.lists(st.floats(allow_nan=False, width=64) | st.sampled_from((0.1, -0.0, 0.0)), min_size=1, max_size=40),
     again=st.integers(1, 6),

@@ -179,6 +179,7 @@ def test_checks_a_lake_and_ignores_its_extra_columns(tmp_path: Path) -> None:
     assert not found.wrong
 
 
+@pytest.mark.nightly
 def test_finds_the_known_gaps_in_bars_of_2017(shared_data: Data, tmp_path: Path) -> None:
     settings = Settings(kind="bars", instrument="BTC/USD@bitfinex")
     imported(shared_data("bars/bitfinex_btcusd_1m_2017.parquet"), settings, tmp_path)

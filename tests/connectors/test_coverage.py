@@ -23,6 +23,7 @@ def covered(hours: dict[int, int], interval_ns: int = 0) -> Covered:
 HOURS = st.dictionaries(st.integers(400_000, 440_000), st.integers(1, 60), min_size=1, max_size=30)
 
 
+@pytest.mark.slow
 @given(st.lists(HOURS, min_size=1, max_size=3), st.integers(1, 200))
 def test_cells_count_every_row_at_any_resolution(found: list[dict[int, int]], most: int) -> None:
     series = [covered(hours) for hours in found]

@@ -31,6 +31,7 @@ def test_features_without_a_weight_are_ignored() -> None:
     assert probabilities(known, ["down", 8]) == (0.3333, 0.3333)
 
 
+@pytest.mark.slow
 def test_scores_do_not_depend_on_the_hash_seed() -> None:
     code = (
         "import json, sys\n"

@@ -27,7 +27,9 @@ from tests.tiers import sized
 DATA = bytes(range(256)) * 400
 
 
-@pytest.fixture(params=["folder", "bucket", pytest.param("seaweedfs", marks=pytest.mark.slow), "simulated"])
+@pytest.fixture(
+    params=["folder", "simulated", *(pytest.param(name, marks=pytest.mark.slow) for name in ("bucket", "seaweedfs"))]
+)
 def store(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
     if request.param == "seaweedfs":
         return open_store(new_lake(request.getfixturevalue("seaweedfs"), monkeypatch, tmp_path))
@@ -131,6 +133,7 @@ def test_rejects_an_invalid_key(store: Store) -> None:
             call(key)
 
 
+@pytest.mark.slow
 @on_servers()
 def test_a_bucket_listing_of_several_pages_is_complete(s3_lake: str) -> None:
     store, page = S3Store(s3_lake), sized(10, nightly=1_000)
@@ -144,6 +147,7 @@ def test_a_bucket_listing_of_several_pages_is_complete(s3_lake: str) -> None:
     assert store.folders("a/") == names
 
 
+@pytest.mark.slow
 @on_servers()
 def test_two_prefixes_of_a_bucket_are_separate_stores(s3_lake: str) -> None:
     one, other = open_store(s3_lake), open_store(f"{s3_lake}-2/")
@@ -162,6 +166,7 @@ def test_rejects_an_invalid_address_without_revealing_its_secret(where: str) -> 
     assert "secret" not in str(refused.value)
 
 
+@pytest.mark.slow
 def test_objects_are_stored_encrypted_and_with_their_digest(s3_lake: str, s3_server: str) -> None:
     store = S3Store(s3_lake)
     store.put("a", DATA)
@@ -176,6 +181,7 @@ def test_objects_are_stored_encrypted_and_with_their_digest(s3_lake: str, s3_ser
     assert store.sha256("foreign", foreign.tag) is None
 
 
+@pytest.mark.slow
 @on_servers()
 def test_reading_an_overwritten_object_by_its_old_tag_fails(s3_lake: str) -> None:
     store = S3Store(s3_lake)
@@ -194,6 +200,7 @@ def test_a_lake_without_a_policy_uses_the_default(store: Store) -> None:
     assert load_policy(store) == Policy()
 
 
+@pytest.mark.slow
 def test_apply_policy_saves_the_policy_in_the_lake(s3_lake: str, tmp_path: Path) -> None:
     policy = Policy(retain_days={"fills": 10}, tier_after_days=90)
     for where in (s3_lake, str(tmp_path / "lake")):
@@ -201,6 +208,7 @@ def test_apply_policy_saves_the_policy_in_the_lake(s3_lake: str, tmp_path: Path)
         assert load_policy(open_store(where)) == policy
 
 
+@pytest.mark.slow
 @on_servers("seaweedfs")
 def test_setup_applies_what_seaweedfs_has_and_names_what_it_lacks(
     s3_lake: str, monkeypatch: pytest.MonkeyPatch
@@ -213,6 +221,7 @@ def test_setup_applies_what_seaweedfs_has_and_names_what_it_lacks(
     assert [each.key for each in open_store(s3_lake).list("")] == ["lake.json"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("argument", "code", "lacks", "left"),
     [
@@ -252,6 +261,7 @@ def test_rejects_an_invalid_policy_file(store: Store) -> None:
         load_policy(store)
 
 
+@pytest.mark.slow
 def test_apply_policy_preserves_foreign_lifecycle_rules(s3_lake: str, s3_server: str) -> None:
     client, bucket = s3_client(s3_server), s3_lake.split("/")[2]
     theirs = {"ID": "theirs", "Filter": {"Prefix": "x/"}, "Status": "Enabled", "Expiration": {"Days": 1}}
@@ -266,6 +276,7 @@ def test_apply_policy_preserves_foreign_lifecycle_rules(s3_lake: str, s3_server:
     assert [rule["ID"] for rule in client.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]] == ["theirs"]
 
 
+@pytest.mark.slow
 def test_objects_are_encrypted_with_the_kms_key_of_the_policy(s3_lake: str, s3_server: str) -> None:
     apply_policy(s3_lake, Policy(encryption="aws:kms", kms_key="key-1"))
     store = S3Store(s3_lake)
@@ -274,6 +285,7 @@ def test_objects_are_encrypted_with_the_kms_key_of_the_policy(s3_lake: str, s3_s
     assert (response["ServerSideEncryption"], response["SSEKMSKeyId"]) == ("aws:kms", "key-1")
 
 
+@pytest.mark.slow
 @on_servers()
 def test_a_lock_policy_requires_a_bucket_with_object_lock(s3_lake: str, tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="no Object Lock"):
@@ -283,6 +295,7 @@ def test_a_lock_policy_requires_a_bucket_with_object_lock(s3_lake: str, tmp_path
         apply_policy(str(tmp_path / "lake"), Policy(lock="governance"))
 
 
+@pytest.mark.slow
 @on_servers()
 def test_only_objects_under_retention_are_locked(s3_lake: str, s3_server: str) -> None:
     client = s3_client(s3_server)
@@ -304,6 +317,7 @@ def test_only_objects_under_retention_are_locked(s3_lake: str, s3_server: str) -
 # -- errors -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @on_servers()
 def test_a_missing_bucket_is_named_in_the_error(s3_lake: str) -> None:
     store = open_store("s3://no-such-bucket-here/lake")
@@ -312,6 +326,7 @@ def test_a_missing_bucket_is_named_in_the_error(s3_lake: str) -> None:
             call()
 
 
+@pytest.mark.slow
 def test_missing_credentials_are_reported(s3_lake: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
@@ -319,6 +334,7 @@ def test_missing_credentials_are_reported(s3_lake: str, monkeypatch: pytest.Monk
         open_store(s3_lake).get("a")
 
 
+@pytest.mark.slow
 def test_an_unreachable_endpoint_is_named_without_its_password(s3_lake: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.001)
     monkeypatch.setenv("AWS_ENDPOINT_URL_S3", "http://user:hush@127.0.0.1:1")
@@ -327,6 +343,7 @@ def test_an_unreachable_endpoint_is_named_without_its_password(s3_lake: str, mon
     assert "hush" not in str(failed.value)
 
 
+@pytest.mark.slow
 def test_a_token_that_the_store_quotes_is_hidden(
     proxy: FaultProxy, s3_lake: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -338,6 +355,7 @@ def test_a_token_that_the_store_quotes_is_hidden(
     assert "hush" not in str(failed.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "code", "sentence"),
     [
@@ -366,6 +384,7 @@ def turns(*faults: Fault) -> Callable[[str, str], Fault]:
     return lambda _method, _path: next(left, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["503", "slow", "cut", "reset", "lost"])
 def test_every_operation_survives_two_network_faults(proxy: FaultProxy, s3_lake: str, fault: Fault) -> None:
     store = S3Store(s3_lake, Policy())
@@ -383,6 +402,7 @@ def test_every_operation_survives_two_network_faults(proxy: FaultProxy, s3_lake:
     assert [each.fault for each in proxy.requests].count(fault) >= 7
 
 
+@pytest.mark.slow
 def test_create_succeeds_even_if_its_response_is_lost(proxy: FaultProxy, s3_lake: str) -> None:
     store = S3Store(s3_lake, Policy())
     proxy.fault = turns("lost")
@@ -392,6 +412,7 @@ def test_create_succeeds_even_if_its_response_is_lost(proxy: FaultProxy, s3_lake
     assert store.get("a") == b"mine"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["503", "cut", "reset"])
 def test_a_persistent_network_fault_fails_without_a_partial_write(
     proxy: FaultProxy, s3_lake: str, fault: Fault
@@ -408,6 +429,7 @@ def test_a_persistent_network_fault_fails_without_a_partial_write(
         assert store.get("b") is None
 
 
+@pytest.mark.slow
 def test_random_network_faults_lose_and_truncate_no_objects(proxy: FaultProxy, s3_lake: str) -> None:
     store = S3Store(s3_lake, Policy())
     chance = random.Random(7)

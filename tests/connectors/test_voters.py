@@ -212,6 +212,7 @@ def test_a_book_gets_the_offline_voters_that_it_names() -> None:
     assert offline_voters(book) == {"a": VOTERS["trend"], "b": VOTERS["vader"]}
 
 
+@pytest.mark.slow
 def test_voters_load_their_lexicons_lazily_and_vote_offline() -> None:
     code = (
         "import sys, socket\n"

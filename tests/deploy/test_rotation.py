@@ -64,6 +64,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.slow
 def test_the_login_of_running_workers_stays_valid_throughout(cluster: Cluster) -> None:
     logins = [cluster.login()]
     for _ in range(2):

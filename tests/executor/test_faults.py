@@ -26,7 +26,13 @@ from tests.executor.invariants import check_agreement, is_protected, owned
 from tests.executor.world import KilledError, World
 
 
-@pytest.fixture(params=[name for name in RIGS if not name.startswith("direct")])
+@pytest.fixture(
+    params=[
+        pytest.param(name, marks=() if name == "binance" else pytest.mark.slow)
+        for name in RIGS
+        if not name.startswith("direct")
+    ]
+)
 def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
     with RIGS[request.param]() as rig:
         yield rig

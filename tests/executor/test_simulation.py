@@ -80,6 +80,7 @@ def test_sessions_catch_a_missing_safeguard(name: str, monkeypatch: pytest.Monke
             Session(seed, others="owner" in name or "rules" in name).run()
 
 
+@pytest.mark.slow
 def test_trades_that_cannot_be_read_for_a_moment_raise_no_alert() -> None:
     Session(3028).run()
 

@@ -74,6 +74,7 @@ def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
         yield rig
 
 
+@pytest.mark.slow
 def test_every_adapter_follows_a_new_lot_size_and_a_delisting(rig: Rig) -> None:
     world = World(rig.engine, rig.venue, rig.wait)
     market = rig.market
@@ -132,6 +133,7 @@ def test_a_position_below_a_new_minimum_keeps_its_stop_and_is_not_dust() -> None
     assert [case.positions(), case.written(PositionAdjusted), len(case.engine.resting)] == [[D("2.345"), 0], [], 1]
 
 
+@pytest.mark.slow
 @every_kind
 @pytest.mark.parametrize("trouble", ["delisted", "suspended", "silent"])
 @pytest.mark.parametrize("restarts", [False, True])

@@ -130,6 +130,7 @@ def test_rejects_a_future_event_if_the_current_time_is_given() -> None:
     assert (refusal.field, refusal.reason) == ("observed_at", "lies in the future")
 
 
+@pytest.mark.slow
 @given(events(), st.integers(-3 * NS_PER_S, 3 * NS_PER_S))
 def test_an_otherwise_valid_event_is_rejected_only_for_clock_skew(event: Event, lead_ns: int) -> None:
     moved = msgspec.structs.replace(event, occurred_at=AT + lead_ns, observed_at=AT)

@@ -119,6 +119,7 @@ def test_a_decimal_field_accepts_only_finite_decimals_of_bounded_length(path: st
         assert_refused(path, value)
 
 
+@pytest.mark.slow
 def test_rejects_a_text_longer_than_its_limit() -> None:
     for path in TEXTS:
         limit = LIMITS.get(path, NAME_CHARS)
@@ -135,6 +136,7 @@ def test_rejects_an_empty_text_unless_the_field_allows_it() -> None:
             assert_refused_as_read(path, "")
 
 
+@pytest.mark.slow
 def test_rejects_texts_that_could_control_a_terminal_or_break_a_log_line() -> None:
     for path in TEXTS:
         for mark in ("\x00", "\x1b[2J", "\x07", "\x7f"):

@@ -44,6 +44,7 @@ def record_of(kind: type[Event]) -> dict[str, Any]:
     return record
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_every_schema_is_valid_and_identifies_its_event_type(name: str) -> None:
     Draft202012Validator.check_schema(published(name))
@@ -64,6 +65,7 @@ def test_golden_events_match_their_own_schema_and_no_other(path: Path) -> None:
         assert [name for name in NAMES if validator(name).is_valid(json.loads(line))] == [path.stem]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "rule"), CASES)
 def test_schemas_contain_the_bounds_of_numbers(path: str, rule: str) -> None:
     for number in BAD_NUMBERS[rule]:
@@ -74,6 +76,7 @@ def test_schemas_contain_the_bounds_of_numbers(path: str, rule: str) -> None:
         assert value is None or fits(changed(path, value)[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", fields_of(Decimal))
 def test_schemas_accept_decimals_only_as_well_formed_strings(path: str) -> None:
     event = json.loads(encode(changed(path, Decimal(1))[0]))

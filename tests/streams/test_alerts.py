@@ -203,6 +203,7 @@ def breaker(kind: type[Event], seq: int, rule: str = "drawdown") -> Event:
     return replace(sparse(kind), id=f"{rule}/{seq}", seq=seq, book=BOOK.name, key=BOOK.name, rule=rule)
 
 
+@pytest.mark.slow
 def test_a_year_of_alerts_leaves_only_the_last_week_in_memory_and_on_the_topic() -> None:
     world = World()
     for day in range(365):

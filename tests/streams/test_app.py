@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any, ClassVar, cast
 
+import pytest
 from faust.types import TP
 from hypothesis import given
 from hypothesis import strategies as st
@@ -63,6 +64,7 @@ async def positions(offsets: list[int]) -> tuple[list[int], list[int]]:
     return committed, retained
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 3), min_size=4 * TURN, max_size=12 * TURN))
 def test_transaction_markers_neither_delay_commits_nor_use_memory(steps: list[int]) -> None:
     """A marker ends each transaction and takes an offset: records are 2 apart, or more if one was aborted."""

@@ -42,6 +42,7 @@ def test_the_sample_history_contains_orders() -> None:
     assert sum(b'"type":"OrderRequested"' in line for line in ALL) > 5
 
 
+@pytest.mark.slow
 @settings(max_examples=15, deadline=None)
 @given(cuts, st.booleans())
 def test_batching_and_restarts_do_not_change_the_output(places: list[int], restart: bool) -> None:

@@ -142,6 +142,7 @@ def test_matches_the_fills_of_a_replay(history: History) -> None:
     assert in_one_pass(history) == in_time(history.answers)
 
 
+@pytest.mark.slow
 @given(cases)
 def test_matches_the_simulated_exchange_on_random_orders(case: Case) -> None:
     history = simulate(case)
@@ -165,6 +166,7 @@ def test_crashes_neither_lose_nor_repeat_fills(history: History, seed: int) -> N
     assert sorted(map(encode, fills)) == sorted(map(encode, history.answers))
 
 
+@pytest.mark.slow
 @given(cases, st.integers(0, 2**32))
 def test_crashes_on_random_markets_neither_lose_nor_repeat_fills(case: Case, seed: int) -> None:
     history = simulate(case)

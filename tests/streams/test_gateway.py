@@ -339,6 +339,7 @@ def test_drops_only_requests_that_are_not_in_progress() -> None:
     assert len(scene.asking) == 0
 
 
+@pytest.mark.slow
 def test_a_hanging_model_does_not_keep_the_process_alive() -> None:
     code = """
 import threading, time

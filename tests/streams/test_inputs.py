@@ -111,6 +111,7 @@ def test_each_sequencer_gets_a_backlog_in_order_from_its_own_offsets(
     assert not stage.readers.open
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sharing, "MAX_KEPT_BYTES", 40_000)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from unittest.mock import patch
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,6 +12,7 @@ from quorum.connectors.lake.kept import KafkaRecord
 from quorum.streams.lake import writer
 
 
+@pytest.mark.slow
 @given(st.sets(st.integers(10, 59)), st.integers(1, 4))
 def test_transactions_cover_every_offset_once(offsets: set[int], max_gaps: int) -> None:
     records = [KafkaRecord(offset, 1, 1, None, b"", None) for offset in sorted(offsets)]

@@ -47,6 +47,7 @@ def archiver(held: Sequence[KafkaRecord], now: float = 0.0) -> PartitionArchiver
     return created
 
 
+@pytest.mark.slow
 def test_a_segment_is_due_when_full_or_after_the_maximum_wait() -> None:
     held = archiver(records(range(10)), now=100.0)
     assert not held.is_due(159.0, 60.0)
@@ -57,6 +58,7 @@ def test_a_segment_is_due_when_full_or_after_the_maximum_wait() -> None:
     assert not archiver([]).is_due(1e9, 60.0)
 
 
+@pytest.mark.slow
 def test_a_segment_respects_its_row_and_byte_limits() -> None:
     many = archiver(records(range(0, 3 * SEGMENT_ROWS, 2)))
     end, found = many.segment()

@@ -91,6 +91,7 @@ def test_the_countdown_ends_on_the_bar_of_the_first_answer(series: str) -> None:
     assert (host.bars_needed, host.now) == (0, warm_at)
 
 
+@pytest.mark.slow
 def test_an_indicator_that_never_gets_a_value_is_never_reported_as_warm() -> None:
     assert BookHost("book", book_with("sma(2) / 0")).bars_needed > 1_000
 

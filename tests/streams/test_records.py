@@ -88,6 +88,7 @@ def test_aiokafka_reads_the_neighbors_of_an_invalid_header_name_unchanged(packin
     ]
 
 
+@pytest.mark.slow
 def test_only_one_module_asks_the_client_for_headers() -> None:
     asking = {
         str(source.path)

@@ -182,6 +182,7 @@ def test_time_and_prices_continue_during_a_lasting_clock_jump(world: World, off_
     assert world.refused == []
 
 
+@pytest.mark.slow
 def test_ignores_a_clock_one_day_ahead_for_half_an_hour(world: World) -> None:
     for off in (0, 24 * HOUR_S, 0):
         span = world.run(HOUR_S / 2, off)

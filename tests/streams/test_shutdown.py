@@ -35,6 +35,7 @@ def test_a_signal_sets_the_event_and_the_handlers_are_restored(number: signal.Si
     assert [signal.getsignal(each) for each in SIGNALS] == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second", "code"), [("SIGTERM", "SIGINT", 130), ("SIGINT", "SIGTERM", 143)])
 def test_a_second_signal_ends_a_hanging_process(first: str, second: str, code: int) -> None:
     script = STUBBORN.format(first=first, second=second)
@@ -44,6 +45,7 @@ def test_a_second_signal_ends_a_hanging_process(first: str, second: str, code: i
     assert (ended.returncode, ended.stdout) == (code, "asked\n")
 
 
+@pytest.mark.slow
 def test_a_process_that_hangs_after_a_signal_ends_by_itself() -> None:
     script = """
 import os, signal, threading
@@ -65,6 +67,7 @@ with shutdown.stop_on_signal() as stopping:
     assert (ended.returncode, ended.stdout) == (CRASHED, "asked\n")
 
 
+@pytest.mark.slow
 def test_a_crash_in_native_code_leaves_a_stack() -> None:
     program = "import ctypes; from quorum.cli import main; main.app = lambda **_: ctypes.string_at(0); main.run()"
     ended = subprocess.run(

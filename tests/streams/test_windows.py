@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pyarrow as pa
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -58,6 +59,7 @@ def stream(drawn: list[tuple[str, int, int, float]]) -> list[Trade]:
     return trades
 
 
+@pytest.mark.slow
 @given(STREAMS)
 def test_live_and_batch_produce_the_same_bars(drawn: list[tuple[str, int, int, float]]) -> None:
     trades = stream(drawn)
@@ -71,6 +73,7 @@ def test_live_and_batch_produce_the_same_bars(drawn: list[tuple[str, int, int, f
     assert len({event.id for event in emitted}) == len(emitted)
 
 
+@pytest.mark.slow
 @given(STREAMS, st.data())
 def test_a_successor_publishes_exactly_the_remaining_bars(
     drawn: list[tuple[str, int, int, float]], data: st.DataObject

@@ -87,6 +87,7 @@ def test_backfilled_bars_equal_imported_bars(tmp_path: Path) -> None:
     assert outcome.rows == len(held) == 1_435
 
 
+@pytest.mark.slow
 def test_missing_candles_are_counted_and_not_filled(tmp_path: Path) -> None:
     outcome = fetch(tmp_path, bars_of_month(), MONTH)
     assert outcome.gaps is not None
@@ -108,6 +109,7 @@ def test_missing_candles_at_both_ends_are_counted(tmp_path: Path) -> None:
     assert (outcome.gaps.holes, outcome.gaps.missing, outcome.rows) == (2, 20, 1420)
 
 
+@pytest.mark.slow
 def test_short_pages_give_the_same_files_as_full_ones(month: Path, tmp_path: Path) -> None:
     market = bars_of_month()
     market.page = 170
@@ -115,6 +117,7 @@ def test_short_pages_give_the_same_files_as_full_ones(month: Path, tmp_path: Pat
     assert listing(tmp_path) == listing(month)
 
 
+@pytest.mark.slow
 def test_bars_in_the_archive_are_not_fetched_again(month: Path, tmp_path: Path) -> None:
     shutil.copytree(month, tmp_path, dirs_exist_ok=True)
     before, market = listing(tmp_path), bars_of_month()
@@ -125,6 +128,7 @@ def test_bars_in_the_archive_are_not_fetched_again(month: Path, tmp_path: Path) 
     assert outcome.gaps.missing == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [[1], [3, 4, 9], [7, 8, 10]])
 def test_fetching_in_steps_gives_the_same_files_as_at_once(days: list[int], month: Path, tmp_path: Path) -> None:
     for day in days:
@@ -136,6 +140,7 @@ def test_fetching_in_steps_gives_the_same_files_as_at_once(days: list[int], mont
     assert market.asked["/klines"] <= 4 + (11 - max(days)) * 1440 // 1000
 
 
+@pytest.mark.slow
 def test_later_runs_complete_the_trades_of_a_partial_hour(tmp_path: Path) -> None:
     for name, runs in (("whole", (250,)), ("rising", (95, 97, 250)), ("again", (250, 95, 97))):
         for minutes in runs:
@@ -145,6 +150,7 @@ def test_later_runs_complete_the_trades_of_a_partial_hour(tmp_path: Path) -> Non
     assert listing(tmp_path / "again") == listing(tmp_path / "whole") == listing(tmp_path / "rising")
 
 
+@pytest.mark.slow
 def test_requests_run_concurrently_up_to_the_limit(tmp_path: Path) -> None:
     market = bars_of_month()
     market.slow_s = 0.05
@@ -162,6 +168,7 @@ def refusing_from(number: int) -> Fault:
     return lambda asked: (503, b"", {}) if asked >= number else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [3, 5, 12, 17, 20, pytest.param(60, marks=pytest.mark.nightly)])
 @pytest.mark.parametrize("kind", ["bars", "trades"])
 def test_an_interrupted_backfill_resumes_to_identical_files(
@@ -183,6 +190,7 @@ def sometimes(answer: tuple[int, bytes, dict[str, str]]) -> Fault:
     return lambda asked: answer if asked % 3 == 0 else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "answer",
     [
@@ -227,6 +235,7 @@ def test_a_permanent_error_of_the_exchange_stops_the_backfill(tmp_path: Path) ->
     assert listing(tmp_path) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exchange", ["binance", "kraken"])
 def test_many_trades_with_equal_times_are_fetched_exactly_once(exchange: str, tmp_path: Path) -> None:
     trades = dense(sized(6, nightly=60))
@@ -259,6 +268,7 @@ def test_fails_if_more_trades_have_equal_times_than_fit_on_a_page(tmp_path: Path
         fetch(tmp_path, Market(trades=trades), request_for("kraken", "trades", START_MS, START_MS + HOUR_MS))
 
 
+@pytest.mark.slow
 def test_missing_trade_ids_are_counted(tmp_path: Path) -> None:
     trades = [trade for trade in dense(9) if not 100 <= trade[0] < 1_200]
     outcome = fetch(tmp_path, Market(trades=trades), request_for("binance", "trades", START_MS, START_MS + HOUR_MS))
@@ -294,6 +304,7 @@ def test_reports_where_the_720_candles_of_kraken_begin(tmp_path: Path) -> None:
     assert outcome.rows == 719
 
 
+@pytest.mark.slow
 def test_progress_adds_up_to_the_requested_span(tmp_path: Path) -> None:
     for request in (MONTH, MONTH, request_for("binance", "trades", START_MS - DAY_MS, START_MS + HOUR_MS)):
         steps: list[int] = []
@@ -302,6 +313,7 @@ def test_progress_adds_up_to_the_requested_span(tmp_path: Path) -> None:
         assert min(steps, default=0) >= 0
 
 
+@pytest.mark.slow
 def test_a_backfill_resumed_in_a_bucket_equals_one_in_a_folder(s3_lake: str, month: Path) -> None:
     bucket = open_store(s3_lake)
     fetch(bucket, bars_of_month(), request_for("binance", "bars", FROM_MS, FROM_MS + 3 * DAY_MS))
@@ -311,6 +323,7 @@ def test_a_backfill_resumed_in_a_bucket_equals_one_in_a_folder(s3_lake: str, mon
     assert [each.rows.sum() for each in coverage(bucket)] == [11 * 1440 - 3]
 
 
+@pytest.mark.slow
 def test_rejects_an_invalid_state_file(month: Path, tmp_path: Path) -> None:
     shutil.copytree(month, tmp_path, dirs_exist_ok=True)
     (state,) = tmp_path.glob("_backfill/*.json")

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from ccxt.async_support import Exchange
+from ccxt.async_support import Exchange, binance, kraken
 
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ccxt would wait up to seconds between requests, and 250 ms after closing."""
-    monkeypatch.setattr(Exchange, "throttle", lambda *_: asyncio.sleep(0))
+    """Ccxt would wait for seconds between requests to these two, and 250 ms after closing."""
+    for exchange in (binance, kraken):
+        monkeypatch.setattr(exchange, "throttle", lambda *_: asyncio.sleep(0))
     monkeypatch.setattr(Exchange, "timeout_on_exit", 0)

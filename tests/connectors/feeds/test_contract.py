@@ -23,6 +23,8 @@ from tests.connectors.feeds.servers import (
 )
 from tests.contracts.feeds import CHECKS, Check, FeedCase
 
+pytestmark = pytest.mark.slow
+
 
 def data(name: str) -> Path:
     path = REAL_DATA / name

@@ -41,6 +41,7 @@ def binance(*_: object, answers: int = 100) -> Any:
     return client
 
 
+@pytest.mark.slow
 def test_a_backfill_pages_resumes_and_counts_the_missing_rate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backfill, "connect", binance)
     for until in ("2024-01-03", "2024-02-10"):

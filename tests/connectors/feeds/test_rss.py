@@ -201,6 +201,7 @@ def test_rejects_a_malformed_feed_that_is_slow_to_parse() -> None:
     assert "malformed, and larger than the 250 kB allowed for malformed feeds" in str(error)
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_a_corrupted_feed_is_read_or_rejected(data: st.DataObject) -> None:
     """Whatever is corrupted, a poll ends with valid events or a FeedError."""

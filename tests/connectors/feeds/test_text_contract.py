@@ -9,6 +9,8 @@ import pytest
 from tests.connectors.feeds.text_sources import CASES
 from tests.contracts.feeds import CHECKS, Check, FeedCase
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
 @pytest.mark.parametrize("case", CASES, ids=str)

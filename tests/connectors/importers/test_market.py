@@ -65,6 +65,7 @@ def test_outliers_are_counted_and_kept(tmp_path: Path) -> None:
     assert (report.outliers.rows, report.outliers.largest_pct) == (2, 49.85)
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.lists(st.sampled_from(["1", "2", "3", "nan", "", "x", "-1", "1e400"]), min_size=5, max_size=5), min_size=2

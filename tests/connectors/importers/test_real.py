@@ -13,6 +13,8 @@ from quorum.connectors.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
 from tests.connectors.importers.files import imported, rows
 
+pytestmark = pytest.mark.slow
+
 Data = Callable[[str], Path]
 FUTURES = Settings(kind="ticks", instrument="BTC/USDT@binance-perp")
 

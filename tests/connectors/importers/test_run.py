@@ -57,6 +57,7 @@ def test_the_report_is_saved_in_the_archive(tmp_path: Path) -> None:
     assert (report.gaps.holes, report.gaps.missing) == (1, 3)
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 5_000), min_size=2, max_size=40, unique=True))
 def test_importing_a_file_again_changes_nothing(tmp_path_factory: pytest.TempPathFactory, minutes: list[int]) -> None:
     folder = tmp_path_factory.mktemp("twice")

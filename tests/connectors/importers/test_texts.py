@@ -142,6 +142,7 @@ def test_missing_ids_are_derived_from_the_text_or_the_url(tmp_path: Path) -> Non
     assert again[0]["id"] in {row["id"] for row in found}
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.text(), st.text(), st.text(max_size=9)), min_size=1, max_size=8))
 def test_kept_texts_are_valid_and_every_row_is_counted(
     tmp_path_factory: pytest.TempPathFactory, texts: list[tuple[str, str, str]]

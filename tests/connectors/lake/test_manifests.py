@@ -10,11 +10,12 @@ import pytest
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.compact import compact
 from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import records_of
+from quorum.connectors.lake.records import KafkaRecord, records_of
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from tests.connectors.lake.lakes import Crash, Dying, fill, segments, small_lake
+from tests.tiers import sized
 
 TICKS = segments("ticks", 4)
 FAR_NS = 2**62
@@ -24,38 +25,38 @@ crashing = pytest.mark.parametrize(
 """A crash after one change leaves the same files as a crash before the next."""
 
 
-def archive(store: FolderStore) -> None:
+def archive(store: FolderStore, records: list[KafkaRecord], end: int) -> None:
     """Archive the remaining records as a restarted archiver does, in segments of another size."""
     chain = Chain(store, "ticks", 0)
     at = chain.next() or 0
-    records = [record for _, _, some in TICKS for record in some]
-    while at < 40:
-        next_ = chain.plan(at, min(40, at + 7))
+    while at < end:
+        next_ = chain.plan(at, min(end, at + 7))
         chain.commit(at, next_, [record for record in records if at <= record.offset < next_])
         at = next_
 
 
 @crashing
 def test_a_crash_while_archiving_leaves_no_gaps_or_duplicates(tmp_path: Path, after: bool) -> None:
-    records = [record for _, _, some in TICKS for record in some]
+    written = TICKS[: sized(2, nightly=4)]
+    records = [record for _, _, some in written for record in some]
     changes = 0
     while True:
         changes += 1
         root = tmp_path / f"{changes}"
         try:
-            fill(Dying(root, changes, after=after), "ticks", 0, TICKS)
+            fill(Dying(root, changes, after=after), "ticks", 0, written)
         except Crash:
             if list(FolderStore(root).list("")):
                 assert not verify(FolderStore(root), deep=True).faults, changes
         else:
             break
-        archive(FolderStore(root))
+        archive(FolderStore(root), records, written[-1][1])
         store = FolderStore(root)
         report = verify(store, deep=True)
         assert not report.faults, changes
         found = read_partition(store, "ticks", 0)
         assert [record for link in found.links for record in records_of(store, link.manifest)] == records
-    assert changes > 30
+    assert changes > 7.5 * len(written)
 
 
 @crashing
@@ -81,6 +82,7 @@ def test_a_crash_during_compaction_loses_no_records(tmp_path: Path, after: bool)
     assert changes > 20
 
 
+@pytest.mark.slow
 def test_compaction_leaves_one_file_per_hour_kind_and_partition(tmp_path: Path) -> None:
     store = small_lake(tmp_path)
     before = verify(store)
@@ -104,6 +106,7 @@ def test_a_compacted_partition_can_grow_and_be_compacted_again(tmp_path: Path) -
     assert not verify(store, deep=True).faults
 
 
+@pytest.mark.slow
 def test_compaction_skips_unfinished_hours(tmp_path: Path) -> None:
     store = small_lake(tmp_path)
     manifests = [link.manifest for link in read_partition(store, "ticks", 0).links]

@@ -32,9 +32,13 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
 from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
 from tests.connectors.lake.odd import START_NS, records
+from tests.tiers import sized
 
 TOPICS = ("ticks", "bars", "funding", "tweets", "news", "control", "journal")
-fresh = settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], max_examples=40)
+fresh = settings(
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
+    max_examples=sized(25, nightly=40),
+)
 
 
 def store_in(tmp_path: Path) -> FolderStore:
@@ -72,6 +76,7 @@ def assert_a_replay_reads_only_the_events(store: FolderStore, topic: str, writte
     assert rows == len(events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topic", ["ticks", "control", "journal"])
 @pytest.mark.parametrize("compacted_before_ns", [0, 2**62])
 def test_segments_that_are_read_together_keep_their_own_records(

@@ -9,6 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 
 from quorum.connectors.lake.kept import KafkaRecord
 from quorum.connectors.lake.manifests import Chain
@@ -19,6 +20,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.wire import key_of
 from tests.connectors.lake.lakes import packed_headers
+
+pytestmark = pytest.mark.slow
 
 KEY = "BTC/USDT@binance-perp"
 SKEW_NS = 1_300 * NS_PER_MS

@@ -68,6 +68,7 @@ def test_keys_that_need_escaping_or_a_check_are_left_to_the_decoder(key: str) ->
     assert count_regular([replace(changed(trade(), "A@x", key), key=key.encode())]) == 0
 
 
+@pytest.mark.slow
 def test_every_changed_or_missing_byte_is_noticed() -> None:
     found = []
     for record in (trade(), kafka_record(0, tick(3))):

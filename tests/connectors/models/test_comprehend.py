@@ -40,6 +40,7 @@ def test_scores_are_positive_minus_negative_in_the_order_of_the_texts(server: Se
     assert request.body == {"TextList": ["awful", "great"], "LanguageCode": "en"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "outcome", "is_free"),
     [

@@ -22,6 +22,8 @@ from tests.connectors.models.asking import AT, question
 from tests.connectors.models.own import BUY, PATIENCE_S, book_with, voter_of
 from tests.patience import wait_for
 
+pytestmark = pytest.mark.slow
+
 MOODY = f"""
 import os
 def vote(question):

@@ -65,6 +65,7 @@ def by_hand(trades: list[Trade], interval_ns: int) -> tuple[list[dict[str, Any]]
     return bars, late
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interval", INTERVALS)
 @given(trades=TRADES, seed=st.integers(0, 99))
 def test_bars_equal_those_of_a_plain_loop_for_trades_in_any_order(

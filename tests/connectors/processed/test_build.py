@@ -61,6 +61,7 @@ EVENTS = [
 ]
 
 
+@pytest.mark.slow
 def test_batch_results_equal_live_results_across_midnight(tmp_path: Path) -> None:
     report = build(write_lake(tmp_path, EVENTS))
     live: dict[str, list[Event]] = {}
@@ -86,6 +87,7 @@ def test_batch_results_equal_live_results_across_midnight(tmp_path: Path) -> Non
     assert report.rows["sentiment"] == len(measured) > 10
 
 
+@pytest.mark.slow
 def test_a_rebuild_writes_identical_files_for_all_or_selected_days(tmp_path: Path) -> None:
     store = write_lake(tmp_path / "one", EVENTS)
     build(store)

@@ -27,6 +27,7 @@ def lake(tmp_path: Path) -> FolderStore:
     return store
 
 
+@pytest.mark.slow
 def test_sql_reads_the_values_that_a_rule_would_see(lake: FolderStore) -> None:
     assert list(STORED) == NAMES
     build_indicators(lake, IndicatorColumns)
@@ -41,6 +42,7 @@ def test_sql_reads_the_values_that_a_rule_would_see(lake: FolderStore) -> None:
         assert stored == values(ta.rsi(14), chart(*closes))
 
 
+@pytest.mark.slow
 def test_a_day_has_the_same_bytes_when_it_is_built_alone(lake: FolderStore, tmp_path: Path) -> None:
     assert build_indicators(lake, IndicatorColumns, date(2024, 1, 3))
     alone = contents(tmp_path / "processed/indicators")
@@ -48,12 +50,14 @@ def test_a_day_has_the_same_bytes_when_it_is_built_alone(lake: FolderStore, tmp_
     assert alone.items() < contents(tmp_path / "processed/indicators").items()
 
 
+@pytest.mark.slow
 def test_a_replay_does_not_read_the_bars_twice(lake: FolderStore, tmp_path: Path) -> None:
     before = len(find_files(tmp_path / "processed", 0, 2**62))
     build_indicators(lake, IndicatorColumns)
     assert len(find_files(tmp_path / "processed", 0, 2**62)) == before
 
 
+@pytest.mark.slow
 def test_a_damaged_file_of_bars_is_named(lake: FolderStore) -> None:
     lake.put("processed/bars/interval=1m/year=2020/month=01/day=01/bars.parquet", b"junk")
     with pytest.raises(StoreError, match=r"year=2020.*build that day again"):

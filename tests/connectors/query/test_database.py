@@ -60,6 +60,7 @@ def ran(root: Path, query: str) -> list[tuple[Any, ...]]:
         return list(database.run(query).rows())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("where", "folders"),
     [
@@ -87,6 +88,7 @@ def test_a_query_reads_only_the_columns_that_it_selects(lake: FolderStore) -> No
     assert few.bytes_read < all_.bytes_read
 
 
+@pytest.mark.slow
 def test_queries_filter_by_tick_kind_bar_interval_and_lexicon(lake: FolderStore) -> None:
     (trades,) = asked(lake, "SELECT count(*) FROM ticks WHERE kind = 'trades'")
     assert trades[0] == sum("TradeTicked" in type(event).__name__ for event in EVENTS)
@@ -155,6 +157,7 @@ def test_an_invalid_query_is_explained_in_one_line(lake: FolderStore, query: str
     assert "\n" not in str(refusal.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query", ["SHOW TABLES", "SELECT table_name FROM information_schema.views WHERE table_name <> 'ticks'"]
 )
@@ -162,11 +165,13 @@ def test_the_catalog_lists_views_that_the_query_does_not_name(lake: FolderStore,
     assert ("order_filled",) in asked(lake, query)
 
 
+@pytest.mark.slow
 def test_a_misspelled_view_gets_the_nearest_of_all_names() -> None:
     with pytest.raises(QueryError, match='"order_filled"'):
         ran(SESSION, "SELECT * FROM fills, order_filed")
 
 
+@pytest.mark.slow
 def test_a_damaged_file_is_named_in_the_error(tmp_path: Path) -> None:
     store = write_lake(tmp_path, EVENTS)
     path = next(tmp_path.rglob("trades-*.parquet"))
@@ -188,6 +193,7 @@ def test_rejects_a_run_folder_without_a_log(tmp_path: Path) -> None:
         run_database(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WORKED)
 def test_worked_queries_run_on_a_lake_and_on_a_run(lake: FolderStore, name: str) -> None:
     rows = ran(SESSION, WORKED[name].sql)

@@ -67,6 +67,7 @@ def test_every_partition_column_has_a_projection() -> None:
         assert not table.columns.keys() & table.folders.keys()
 
 
+@pytest.mark.slow
 def test_tables_match_the_columns_and_paths_of_the_files(tmp_path: Path) -> None:
     build(write_lake(tmp_path, EVENTS))
     tables = parsed()

@@ -107,6 +107,7 @@ def test_a_view_of_a_lake_returns_events_unchanged(lake: Database, kind: type[Ev
     assert_same(list(rows(lake, query)), events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=lambda kind: kind.__name__)
 def test_a_view_of_a_run_returns_events_unchanged(run: Database, kind: type[Event]) -> None:
     found = list(rows(run, f"SELECT * FROM {view_name(kind)}"))
@@ -115,6 +116,7 @@ def test_a_view_of_a_run_returns_events_unchanged(run: Database, kind: type[Even
     assert counted["n"] >= 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
 def test_every_table_of_a_lake_has_a_view_with_its_records(store: FolderStore, table: Any) -> None:
     name = "ticks" if table.kind in ("trades", "quotes") else sql_name(table.name)

@@ -54,6 +54,7 @@ def test_the_documented_bot_buys_twice(capsys: pytest.CaptureFixture[str], monke
     assert [name for name in (*FAULTS, *DIALECTS) if f"`{name}`" not in PAGE] == []
 
 
+@pytest.mark.slow
 def test_the_command_serves_the_markets_that_it_is_given() -> None:
     arguments = "-m quorum.cli venue simulate --port 0 --market ETH/USDT=3000 --volatility-pct 0".split()
     with subprocess.Popen([sys.executable, *arguments], stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from benchmarks.venue_week import Week
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_perpetual_with_stops_and_funding_matches_the_ledger() -> None:

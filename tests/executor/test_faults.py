@@ -21,18 +21,12 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from tests.connectors.venues.rig import Rig
-from tests.connectors.venues.rigs import RIGS
+from tests.connectors.venues.rigs import RIGS, TIERED
 from tests.executor.invariants import check_agreement, is_protected, owned
 from tests.executor.world import KilledError, World
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(name, marks=() if name == "binance" else pytest.mark.slow)
-        for name in RIGS
-        if not name.startswith("direct")
-    ]
-)
+@pytest.fixture(params=[TIERED[name] for name in RIGS if not name.startswith("direct")])
 def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
     with RIGS[request.param]() as rig:
         yield rig

@@ -32,7 +32,8 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
 }
 
 
-@pytest.mark.parametrize("first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in (25, 50, 75))])
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 100, 25))
 def test_sessions_keep_every_invariant(first: int) -> None:
     counts: Counter[str] = Counter()
     for seed in range(first, first + 25):

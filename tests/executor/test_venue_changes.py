@@ -178,6 +178,7 @@ def test_an_exit_waits_for_its_market_to_return(kind: str, trouble: str) -> None
     check_agreement(case)
 
 
+@pytest.mark.slow
 @every_kind
 @pytest.mark.parametrize("method", ["markets", "quote", "open_orders", "trades", "funding", "holdings"])
 def test_kill_closes_although_a_read_is_broken(kind: str, method: str) -> None:

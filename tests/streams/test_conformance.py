@@ -35,6 +35,7 @@ def test_an_honest_executor_passes_every_requirement() -> None:
     assert verdicts(Honest()) == {requirement.name: "kept" for requirement in REQUIREMENTS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", BROKEN, ids=lambda kind: kind.__name__)
 def test_a_broken_executor_is_caught_by_the_right_requirement(kind: type[Honest]) -> None:
     assert {requirement for requirement, verdict in verdicts(kind()).items() if verdict == "broken"} == BROKEN[kind]

@@ -167,6 +167,7 @@ def test_a_canonical_tick_stores_no_raw_key_headers_or_value(tmp_path: Path) -> 
     assert list(records_of(store, manifest)) == [record]
 
 
+@pytest.mark.slow
 def test_only_noncanonical_records_store_their_raw_value(tmp_path: Path) -> None:
     events = [
         TradeTicked(

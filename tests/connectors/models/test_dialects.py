@@ -21,6 +21,8 @@ from tests.connectors.models.faults import GOOD
 from tests.connectors.models.servers import WIRES, Response, Server, Wire, made, serving
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["keys"]
 BEDROCK, OPENAI, ANTHROPIC = WIRES
 VOTES = OPENAI.votes(GOOD)

@@ -19,6 +19,8 @@ from tests.connectors.models.faults import FAULTS, GOOD, Fault
 from tests.connectors.models.servers import VOTE, WIRES, Server, Wire, serving
 from tests.patience import wait_for
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["keys"]
 
 
@@ -34,7 +36,6 @@ def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "time", Mock(wraps=time, monotonic=lambda: 0.0))  # only the call itself takes time
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.what)
 @pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.kind)
 def test_each_provider_fault_yields_its_documented_event_and_cost(wire: Wire, fault: Fault, server: Server) -> None:

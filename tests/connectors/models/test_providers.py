@@ -17,6 +17,8 @@ from tests.connectors.models.asking import KEY, keys, question, settings_of
 from tests.connectors.models.faults import GOOD
 from tests.connectors.models.servers import WIRES, Request, Server, Wire, made, serving
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["keys"]
 BEDROCK, OPENAI, ANTHROPIC = WIRES
 SYSTEM, USER = render(question())

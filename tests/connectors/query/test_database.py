@@ -81,6 +81,7 @@ def test_a_time_filter_limits_which_folders_are_read(lake: FolderStore, where: s
     assert found == asked(lake, query), "a bucket gives what a folder gives"
 
 
+@pytest.mark.slow
 def test_a_query_reads_only_the_columns_that_it_selects(lake: FolderStore) -> None:
     few, all_ = Bucket(lake), Bucket(lake)
     asked(few, "SELECT sum(price) FROM trade_ticked")
@@ -139,6 +140,7 @@ def test_a_query_cannot_read_other_files_or_change_anything(database: Database, 
     assert not (tmp_path / "made").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "reason"),
     [

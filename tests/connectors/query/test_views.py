@@ -98,6 +98,7 @@ def assert_same(found: list[dict[str, Any]], events: list[Event]) -> None:
         assert {name: normalized(row[name]) for name in columns(event)} == fields(event)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=lambda kind: kind.__name__)
 def test_a_view_of_a_lake_returns_events_unchanged(lake: Database, kind: type[Event]) -> None:
     query = f"SELECT * FROM {view_name(kind)}"

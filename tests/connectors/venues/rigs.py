@@ -6,6 +6,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
 
+import pytest
+
 from quorum.connectors.testvenue.binance.futures import BinanceFutures
 from quorum.connectors.testvenue.binance.spot import BinanceSpot
 from quorum.connectors.testvenue.coinbase import Coinbase
@@ -38,3 +40,7 @@ RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "ib": partial(ib_rig, FUTURE),
     "metatrader": partial(metatrader_rig, CFD),
 }
+TIERED = {name: pytest.param(name, marks=pytest.mark.slow) for name in RIGS} | {
+    name: pytest.param(name) for name in ("direct-spot", "direct-perpetual", "binance")
+}
+"""The rigs' names as parameters. Only one of those with a server runs in the quick tier."""

@@ -12,10 +12,10 @@ from quorum.connectors.testvenue.faults import Fault
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Refusal
 from tests.connectors.venues.rig import Rig
-from tests.connectors.venues.rigs import RIGS
+from tests.connectors.venues.rigs import RIGS, TIERED
 
 
-@pytest.fixture(params=RIGS)
+@pytest.fixture(params=TIERED.values())
 def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
     with RIGS[request.param]() as rig:
         rig.venue.markets()

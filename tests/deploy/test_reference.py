@@ -6,6 +6,8 @@ import re
 import shutil
 from pathlib import Path
 
+import pytest
+
 from deploy.reference import DOCS, rewrite, stale
 from quorum.schemas.base import Event
 from quorum.schemas.topics import TOPIC_OF
@@ -15,6 +17,7 @@ def test_generated_files_are_current() -> None:
     assert list(stale(DOCS)) == [], "run `python deploy/reference.py`"
 
 
+@pytest.mark.slow
 def test_changed_missing_and_surplus_files_are_found_and_mended(tmp_path: Path) -> None:
     shutil.copytree(DOCS / "schemas", tmp_path / "schemas")
     changed, surplus = tmp_path / "schemas" / "BarClosed.json", tmp_path / "schemas" / "BarOpened.json"

@@ -43,6 +43,7 @@ def kill(case: Case) -> None:
     case.run(15)
 
 
+@pytest.mark.slow
 @every_kind
 @pytest.mark.parametrize("change", [-5, -2, -1, 3])
 @pytest.mark.parametrize("is_down", [False, True])

@@ -64,6 +64,7 @@ class Case(World):
         return [-event.quantity for event in self.written(PositionAdjusted) if event.reason == "dust"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["spot", "spot with OCO", "perpetual"])
 @pytest.mark.parametrize("price", [48_900, 51_100])
 @pytest.mark.parametrize("first", ["0.00009", "0.005"])

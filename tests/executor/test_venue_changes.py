@@ -27,6 +27,8 @@ from tests.executor.invariants import check_agreement, is_protected, owned
 from tests.executor.test_duties import every_kind
 from tests.executor.world import Clock, World, market_of
 
+pytestmark = pytest.mark.slow
+
 D = Decimal
 
 
@@ -74,7 +76,6 @@ def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
         yield rig
 
 
-@pytest.mark.slow
 def test_every_adapter_follows_a_new_lot_size_and_a_delisting(rig: Rig) -> None:
     world = World(rig.engine, rig.venue, rig.wait)
     market = rig.market
@@ -133,7 +134,6 @@ def test_a_position_below_a_new_minimum_keeps_its_stop_and_is_not_dust() -> None
     assert [case.positions(), case.written(PositionAdjusted), len(case.engine.resting)] == [[D("2.345"), 0], [], 1]
 
 
-@pytest.mark.slow
 @every_kind
 @pytest.mark.parametrize("trouble", ["delisted", "suspended", "silent"])
 @pytest.mark.parametrize("restarts", [False, True])
@@ -178,7 +178,6 @@ def test_an_exit_waits_for_its_market_to_return(kind: str, trouble: str) -> None
     check_agreement(case)
 
 
-@pytest.mark.slow
 @every_kind
 @pytest.mark.parametrize("method", ["markets", "quote", "open_orders", "trades", "funding", "holdings"])
 def test_kill_closes_although_a_read_is_broken(kind: str, method: str) -> None:

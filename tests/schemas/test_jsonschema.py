@@ -59,6 +59,7 @@ def test_there_is_exactly_one_schema_file_per_event_type() -> None:
     assert sorted(path.stem for path in (DOCS / "schemas").iterdir()) == sorted(NAMES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", sorted(GOLDEN.glob("v1/*.jsonl")), ids=lambda path: path.stem)
 def test_golden_events_match_their_own_schema_and_no_other(path: Path) -> None:
     for line in golden_lines(path):
@@ -95,6 +96,7 @@ def location_of(event: dict[str, Any], path: str) -> tuple[dict[str, Any], str]:
     return (event[f"{name.lower()}s"][0] if name in ("Clamp", "Route") else event), field
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=NAMES)
 def test_schemas_reject_missing_unknown_and_invalid_fields(kind: type[Event]) -> None:
     schema = validator(kind.__name__)

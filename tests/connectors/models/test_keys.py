@@ -70,6 +70,7 @@ def test_rejects_an_invalid_key_or_endpoint_without_revealing_secrets(other: dic
     assert not any(secret in str(refused.value) for secret in ("hunter2", "sk-"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "gone", "message"),
     [

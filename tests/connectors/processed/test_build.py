@@ -103,6 +103,7 @@ def test_a_rebuild_writes_identical_files_for_all_or_selected_days(tmp_path: Pat
     assert contents(tmp_path / "two/processed") == later
 
 
+@pytest.mark.slow
 def test_a_replay_can_read_the_processed_bars(tmp_path: Path) -> None:
     build(write_lake(tmp_path, EVENTS))
     files = find_files(tmp_path / "processed", 0, 2**62)

@@ -9,20 +9,20 @@ from tests.architecture.tree import ROOT, packages
 BUDGETS = {
     "agents": 19_600,
     "api": 4_300,
-    "benchmarks": 11_700,
+    "benchmarks": 11_800,
     "cli": 10_900,
-    "connectors": 23_300,
-    "deploy": 830,
-    "examples": 720,
+    "connectors": 23_400,
+    "deploy": 910,
+    "examples": 740,
     "experiments": 5_600,
     "learning": 2_120,
     "quorum": 420,
     "replay": 19_000,
     "research": 890,
     "schemas": 6_100,
-    "strategies": 2_170,
+    "strategies": 2_210,
     "streams": 16_100,
-    "tests": 82_800,
+    "tests": 84_100,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

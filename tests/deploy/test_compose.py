@@ -15,6 +15,7 @@ import yaml
 from quorum.streams.live import ROLES
 from quorum.streams.monitoring.health import NAMES_ENV
 from quorum.streams.monitoring.metrics import REGISTRY
+from tests.architecture.tree import packages
 
 ROOT = Path(__file__).parents[2]
 WORKERS = frozenset(ROLES) | {"archiver", "alerts"}
@@ -101,5 +102,4 @@ def test_the_dashboard_uses_only_existing_metrics() -> None:
 
 def test_the_docker_image_contains_every_package() -> None:
     patterns = (ROOT / ".dockerignore").read_text("utf-8").split()
-    packages = {init.parent.name for init in ROOT.glob("[a-z]*/__init__.py")}
-    assert {f"!{name}" for name in packages} <= set(patterns)
+    assert {f"!{name}" for name in ("quorum", *packages())} <= set(patterns)

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from benchmarks.accuracy import SETS, Found, agreed, drawn, readers, together
 from benchmarks.labelled import accuracy, confusion, cut, f1, headlines, macro_f1
 from quorum.learning.data.headlines import FOLDS, fold, is_held_out
+from tests.tiers import sampled
 
 
 def test_macro_f1_is_the_mean_of_the_three_classes() -> None:
@@ -44,7 +45,7 @@ def test_about_a_fifth_of_the_headlines_is_held_out(shared_data: Callable[[str],
     assert 0.15 < held / len(texts) < 0.25
 
 
-@pytest.mark.parametrize("name", SETS)
+@pytest.mark.parametrize("name", sampled(SETS, 3))
 def test_trained_voters_beat_plain_vader(name: str, shared_data: Callable[[str], Path]) -> None:
     shared_data("sentiment")
     texts = SETS[name]()

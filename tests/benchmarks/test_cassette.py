@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from benchmarks.cassette import compare
+
+pytestmark = pytest.mark.nightly
 
 
 def test_a_second_run_from_the_cassette_is_free_and_leaves_the_same_log() -> None:

@@ -13,6 +13,14 @@ from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect, sy
 from tests.patience import PATIENCE_S
 
 CHROMIUM = shutil.which("chromium")
+DISABLED_FEATURES = """
+    WebUIOmniboxPopup WebUIOmniboxAimPopup WebUIOmniboxFullPopup PreloadTopChromeWebUI InitialWebUI WebUIReloadButton
+    AimEnabled AvoidCorsURLLoaderRestartOnRedirect AvoidUnnecessaryBeforeUnloadCheckSync DestroyProfileOnBrowserClose
+    HttpsFirstBalancedModeAutoEnable HttpsUpgrades LensOverlay MediaRouter NetworkTimeServiceQuerying OptimizationHints
+    PaintHolding PreconnectToSearch ThirdPartyStoragePartitioning
+    """.split()
+"""Those in the first line cost 1.5 s per window. The rest is Playwright's own list, which ours replaces."""
+SWITCHES = "--disable-gpu", f"--disable-features={','.join(DISABLED_FEATURES)}"
 DESKTOP, PHONE = ViewportSize(width=1360, height=1000), ViewportSize(width=375, height=800)
 PATIENCE_MS = PATIENCE_S * 1_000
 MARKUP = "<img src=//evil.test/ onerror=alert(1)>"
@@ -25,7 +33,7 @@ def chromium() -> Iterator[Browser]:
     """Run the browser. Until the block ends, Playwright keeps an event loop running in this thread."""
     expect.set_options(timeout=PATIENCE_MS)
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu"], timeout=PATIENCE_MS)
+        yield playwright.chromium.launch(executable_path=CHROMIUM, args=SWITCHES, timeout=PATIENCE_MS)
 
 
 def new_page(browser: Browser) -> Page:

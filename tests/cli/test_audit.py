@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
+from tests.tiers import sampled
 
 
 @pytest.fixture
@@ -83,7 +84,7 @@ def test_rejects_a_run_with_a_missing_or_truncated_file(copy: Path) -> None:
     assert refusal(*args).startswith(f"{copy / 'book.json'}: not a valid book")
 
 
-@pytest.mark.parametrize("name", ["btc", "pair"])
+@pytest.mark.parametrize("name", sampled(["pair", "btc"], 2))
 @pytest.mark.slow
 def test_audit_takes_the_replay_options_from_the_run(name: str, tmp_path: Path) -> None:
     book, span = EXAMPLES / f"{name}.yaml", ("--from", "2024-01-01T06", "--to", "2024-01-01T20")

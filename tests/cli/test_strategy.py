@@ -13,6 +13,7 @@ from quorum.cli.book.files import load_book
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import is_trusted
 from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
+from tests.tiers import sampled
 
 PAGE = (ROOT / "docs" / "strategies.md").read_text()
 RULES = [code for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if "@rule" in code]
@@ -33,7 +34,7 @@ def replay(span: tuple[str, str] = SPAN) -> dict[str, object]:
     return dict(json.loads(result.out))
 
 
-@pytest.mark.parametrize("number", range(len(RULES)))
+@pytest.mark.parametrize("number", sampled(range(len(RULES)), 2))
 @pytest.mark.slow
 def test_every_documented_rule_trades_and_passes_its_audit(number: int) -> None:
     Path("rsi.py").write_text(RULES[number])

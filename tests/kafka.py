@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -21,14 +22,18 @@ NEVER_FENCED = {
     "broker.session.timeout.ms": "300000",
     "broker.heartbeat.interval.ms": "2000",
     "metadata.max.idle.interval.ms": "0",
+    "log.index.size.max.bytes": "65536",
 }
 """Settings of a broker that no test restarts: it keeps its partitions even if its heartbeats are late, and idles."""
+MEMORY = Path("/dev/shm")
+"""Each test creates 150 partitions, which takes half the time there."""
 
 
 @contextmanager
 def shared_broker() -> Iterator[Kafka]:
     """Run a broker with the local JDK. Raises KafkaError."""
-    with TemporaryDirectory(prefix="kafka-") as folder:
+    has_room = MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 8 << 30
+    with TemporaryDirectory(prefix="kafka-", dir=MEMORY if has_room else None) as folder:
         broker = Broker(Path(folder), settings=NEVER_FENCED)
         broker.start()
         try:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.fuzz.books import CANARY, SECRETS, cases, outcome
+from tests.tiers import sized
 
 
 @pytest.fixture(autouse=True)
@@ -19,11 +20,11 @@ def _secrets(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_an_untrusted_book_feed_or_prompt_file_is_loaded_or_rejected(tmp_path: Path) -> None:
     """`python -m tests.fuzz.books` tries more files and shows those that fail."""
-    outcomes = Counter(outcome(case, tmp_path) for case in cases(seed=1, count=3_000))
-    assert min(outcomes[end] for end in ("opened", "loaded", "refused")) > 100, outcomes
+    outcomes = Counter(outcome(case, tmp_path) for case in cases(seed=1, count=sized(600, nightly=3_000)))
+    assert min(outcomes[end] for end in ("opened", "loaded", "refused")) > sized(10, nightly=100), outcomes
 
 
 def test_a_book_with_random_settings_trades_within_its_own_limits(tmp_path: Path) -> None:
-    books = [case for case in cases(seed=2, count=150) if case.kind == "book"]
+    books = [case for case in cases(seed=2, count=sized(40, nightly=150)) if case.kind == "book"]
     outcomes = Counter(outcome(case, tmp_path, market) for market, case in enumerate(books))
-    assert outcomes["replayed"] > 30, outcomes
+    assert outcomes["replayed"] > sized(5, nightly=30), outcomes

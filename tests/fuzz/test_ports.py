@@ -15,6 +15,7 @@ from quorum.streams.monitoring.health import Health, serve
 from tests.connectors.feeds.texts_told import RecordingSink, running, until
 from tests.fuzz.ports import KEY, NOW, SECRET, Case, cases
 from tests.patience import PATIENCE_S
+from tests.tiers import sized
 
 HOST = "127.0.0.1"
 
@@ -41,7 +42,7 @@ def test_ports_survive_any_bytes_and_publish_only_signed_news(
             assert not task.done()
         return sink, answers
 
-    played = list(cases(seed=1, count=3_000))
+    played = list(cases(seed=1, count=sized(600, nightly=3_000)))
     health = Health("w")
     health.running("desk")
     with serve(health, health_port):
@@ -50,7 +51,7 @@ def test_ports_survive_any_bytes_and_publish_only_signed_news(
     assert Counter(ids).most_common(1)[0][1] == 1
     assert {case.news for case in played if case.is_intact} <= {*ids} <= {case.news for case in played if case.news}
     statuses = Counter(reply[9:12] for reply in answers)
-    assert min(statuses[status] for status in (b"200", b"202", b"400", b"401", b"403")) > 20, statuses
+    assert min(statuses[status] for status in (b"200", b"202", b"400", b"401", b"403")) > sized(1, nightly=20), statuses
     assert [status for status in statuses if status.startswith(b"5")] == []
     assert [record.getMessage() for record in caplog.records if record.exc_info] == []
 

@@ -14,6 +14,7 @@ from quorum.connectors.voters.protocol import Opinion
 from tests.connectors.models.asking import keys
 from tests.fuzz.replies import Case, Services, cases
 from tests.patience import cpu_limit
+from tests.tiers import sized
 
 __all__ = ["keys"]
 
@@ -25,7 +26,7 @@ SHOWN_CHARS = 10
 
 def test_a_model_reply_gives_a_valid_vote_or_a_known_error(monkeypatch: pytest.MonkeyPatch) -> None:
     services, seen = Services(monkeypatch), Counter[type]()
-    for number, case in enumerate(cases(seed=1, count=2_000)):
+    for number, case in enumerate(cases(seed=1, count=sized(400, nightly=2_000))):
         with cpu_limit(LONGEST_S, f"case {number}"):
             result = outcome(services, case)
         seen[type(result)] += 1
@@ -35,7 +36,7 @@ def test_a_model_reply_gives_a_valid_vote_or_a_known_error(monkeypatch: pytest.M
         assert len(shown) < 1_000, f"case {number}"
         parts = {case.secret[at : at + SHOWN_CHARS] for at in range(len(case.secret) - SHOWN_CHARS + 1)}
         assert [part for part in parts if part in shown] == [], f"case {number}: {shown}"
-    assert min(seen[kind] for kind in (Opinion, UnfitError, CallError)) > 100
+    assert min(seen[kind] for kind in (Opinion, UnfitError, CallError)) > sized(10, nightly=100)
 
 
 def outcome(services: Services, case: Case) -> Opinion | CallError | UnfitError:

@@ -8,12 +8,13 @@ from pathlib import Path
 from tests.cli.commands import quorum
 from tests.fuzz.damage import tried
 from tests.fuzz.runs import cases, outcome, write
+from tests.tiers import sized
 
 
 def test_a_damaged_run_is_read_or_rejected(tmp_path: Path) -> None:
     """`python -m tests.fuzz.runs` tries more cases and shows the first that fails."""
-    outcomes = Counter(tried(outcome, case, tmp_path) for case in cases(seed=1, count=100))
-    assert min(outcomes["read"], outcomes["refused"]) > 20, outcomes
+    outcomes = Counter(tried(outcome, case, tmp_path) for case in cases(seed=1, count=sized(25, nightly=100)))
+    assert min(outcomes["read"], outcomes["refused"]) > sized(2, nightly=20), outcomes
 
 
 def test_auditing_a_damaged_run_prints_no_control_character(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from collections import Counter
 
 from tests.fuzz.topics import Cluster, cases
 from tests.patience import cpu_limit
+from tests.tiers import sized
 
 LONGEST_S = 1.0
 LIFE = 400
@@ -14,7 +15,7 @@ LIFE = 400
 
 def test_no_record_on_an_input_topic_stops_a_book() -> None:
     seen, cluster = Counter[str](), Cluster()
-    for number, case in enumerate(cases(seed=1, count=4_000)):
+    for number, case in enumerate(cases(seed=1, count=sized(1_200, nightly=4_000))):
         if number % LIFE == 0 or cluster.host.running.is_retired:
             cluster = Cluster()
         try:
@@ -22,4 +23,4 @@ def test_no_record_on_an_input_topic_stops_a_book() -> None:
                 seen[cluster.play(case)] += 1
         except Exception as error:
             raise AssertionError(f"case {number}: {case}") from error
-    assert min(seen[what] for what in ("refused", "taken", "unread")) > 40, seen
+    assert min(seen[what] for what in ("refused", "taken", "unread")) > sized(5, nightly=40), seen

@@ -112,6 +112,7 @@ def test_deleting_topics_spares_other_namespaces(kafka: Kafka, empty: Kafka) -> 
     assert len(partitions(kafka)) == len(TOPICS)
 
 
+@pytest.mark.nightly
 def test_live_topics_survive_a_killed_broker_with_their_retention(
     make_broker: Callable[..., Broker],
 ) -> None:
@@ -132,6 +133,7 @@ def test_live_topics_survive_a_killed_broker_with_their_retention(
         make_broker(port=broker.port)
 
 
+@pytest.mark.nightly
 def test_a_broker_that_fails_to_start_reports_the_reason(make_broker: Callable[..., Broker]) -> None:
     with pytest.raises(KafkaError, match=r"cannot format the broker's storage in .*process[.]roles"):
         make_broker(settings={"process.roles": "no.such"})

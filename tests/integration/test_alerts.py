@@ -71,6 +71,7 @@ def events_on(kafka: Kafka, topic: str) -> list[Event | None]:
     return [read_own(message, Event) for message in read_back(kafka, topic, 0, 0)]
 
 
+@pytest.mark.nightly
 def test_two_workers_and_a_kill_lose_nothing_and_repeat_only_the_send_in_flight(
     kafka: Kafka, http: HttpReceiver, tmp_path: Path
 ) -> None:
@@ -104,6 +105,7 @@ def test_two_workers_and_a_kill_lose_nothing_and_repeat_only_the_send_in_flight(
     assert len({each["id"] for each in http.bodies("/b")}) == 6
 
 
+@pytest.mark.nightly
 def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
     kafka: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -134,6 +136,7 @@ def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
     assert "records of ticks/" in began["text"]
 
 
+@pytest.mark.nightly
 def test_a_worker_that_starts_without_kafka_reports_it(http: HttpReceiver, tmp_path: Path) -> None:
     with closing(Session(Kafka(bootstrap=f"127.0.0.1:{free_port()}"), tmp_path)) as session:
         session._has_started = True

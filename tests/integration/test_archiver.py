@@ -53,6 +53,7 @@ def test_archives_every_record_unchanged(kafka: Kafka, tmp_path: Path) -> None:
     assert assert_same(kafka, str(tmp_path)) > 2_500
 
 
+@pytest.mark.nightly
 @on_servers()
 def test_killed_archivers_leave_no_gaps_or_duplicates(
     kafka: Kafka, tmp_path: Path, s3_lake: str, s3_server: str
@@ -63,6 +64,7 @@ def test_killed_archivers_leave_no_gaps_or_duplicates(
     assert killed.moments.total() == 4
 
 
+@pytest.mark.nightly
 @on_servers()
 def test_restores_deleted_topics_identically_from_the_lake(kafka: Kafka, s3_lake: str) -> None:
     publisher = TextPublisher(kafka, Random(2))
@@ -82,6 +84,7 @@ def test_restores_deleted_topics_identically_from_the_lake(kafka: Kafka, s3_lake
         wait_for("it is ready", lambda: health.readyz()[0])
 
 
+@pytest.mark.nightly
 def test_a_replay_from_the_lake_equals_one_from_the_original_archive(kafka: Kafka, tmp_path: Path) -> None:
     book = write_live_book(tmp_path / "book.yaml", "alpha")
     publisher, lake = TextPublisher(kafka, Random(6)), tmp_path / "lake"
@@ -103,6 +106,7 @@ def test_a_replay_from_the_lake_equals_one_from_the_original_archive(kafka: Kafk
 FAULTS: tuple[Fault, ...] = ("503", "slow", "cut", "reset", "lost")
 
 
+@pytest.mark.nightly
 def test_network_faults_cause_no_loss_or_duplicates(
     kafka: Kafka, s3_lake: str, s3_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -126,6 +130,7 @@ def test_network_faults_cause_no_loss_or_duplicates(
     assert assert_same(kafka, s3_lake) > 600
 
 
+@pytest.mark.nightly
 def test_an_archiver_takes_over_from_a_killed_one(kafka: Kafka, tmp_path: Path) -> None:
     publisher, lake = TextPublisher(kafka, Random(3)), str(tmp_path / "lake")
     workers = [start_archiver(kafka, lake, tmp_path / f"log-{n}", "--every", "0.2") for n in range(2)]
@@ -182,6 +187,7 @@ def test_rejects_invalid_arguments_with_a_short_message(kafka: Kafka, tmp_path: 
     assert len((tmp_path / "log").read_text().splitlines()) <= 2
 
 
+@pytest.mark.nightly
 def test_a_live_session_archives_its_journal(kafka: Kafka, tmp_path: Path) -> None:
     session = Session(kafka, tmp_path)
     book = write_live_book(tmp_path / "book.yaml", "alpha")

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import pytest
 
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_S, Event
@@ -182,6 +183,7 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
     assert types["ProcessingFailed"] == 0
 
 
+@pytest.mark.nightly
 def test_a_restarted_sequencer_still_rejects_duplicates(kafka: Kafka, tmp_path: Path) -> None:
     book = write_live_book(tmp_path / "alpha.yaml", "alpha")
     session = Session(kafka, tmp_path)

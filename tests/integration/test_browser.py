@@ -104,6 +104,7 @@ def test_pause_kill_and_resume_need_a_reason_and_the_scope(page: Page, server: S
     expect(book.get_by_role("button")).to_have_count(0)
 
 
+@pytest.mark.nightly
 def test_tabs_follow_the_book_over_one_stream_while_the_past_stands_still(page: Page, kafka: Kafka) -> None:
     visit(page, "book")
     tick(kafka, 40_001.0)
@@ -183,6 +184,7 @@ def test_hostile_texts_are_shown_as_text_and_can_be_accepted_or_rejected(page: P
     expect(page.locator("main img, dialog img")).to_have_count(0)
 
 
+@pytest.mark.nightly
 def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, kafka: Kafka) -> None:
     wait_for_leaders(kafka)
     with serving(kafka=kafka) as server, closing(tab.context):
@@ -204,6 +206,7 @@ def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, 
     assert commands(kafka) == [(control.KillSwitchPulled, "now")]
 
 
+@pytest.mark.nightly
 def test_a_lesson_is_approved_in_the_inbox(tab: Page, kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)

@@ -10,6 +10,7 @@ from decimal import Decimal
 from pathlib import Path
 
 import msgspec
+import pytest
 import yaml
 
 from quorum.cli.book.files import load_book
@@ -28,6 +29,8 @@ from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from tests.integration.session import ROOT, Session, sample_events, write_live_book
 from tests.patience import PATIENCE_S
+
+pytestmark = pytest.mark.nightly
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 

@@ -68,14 +68,17 @@ def test_the_paper_executor_honors_the_contract(kafka: Kafka, book: Path) -> Non
     assert max(parts.values()) > 1, "the play shows partial fills"
 
 
+@pytest.mark.nightly
 def test_the_python_example_honors_the_contract(kafka: Kafka, book: Path) -> None:
     assert not_shown(kafka, book, [sys.executable, "examples/execute_orders.py", "kit"]) == FILLS_WHOLE
 
 
+@pytest.mark.nightly
 def test_the_node_example_honors_the_contract(kafka: Kafka, book: Path, tmp_path: Path) -> None:
     assert not_shown(kafka, book, ["node", str(_node_example(tmp_path)), "kit"]) == FILLS_WHOLE
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("language", ["python", "node"])
 def test_the_examples_refuse_a_book_with_a_real_account(kafka: Kafka, tmp_path: Path, language: str) -> None:
     run = (
@@ -107,6 +110,7 @@ def _node_example(folder: Path) -> Path:
     return copy / "execute_orders.js"
 
 
+@pytest.mark.nightly
 def test_catches_an_executor_that_forgets_orders_over_a_restart(kafka: Kafka, book: Path) -> None:
     forgetful = """
 from examples import execute_orders as example
@@ -148,6 +152,7 @@ example.Executor("kit").run()
     assert broken["restart"][0].text == "was forgotten during the restart: it is still accepted"
 
 
+@pytest.mark.nightly
 def test_float_prices_end_the_conformance_run_at_the_first_fill(kafka: Kafka, book: Path) -> None:
     floats = """
 import json
@@ -171,6 +176,7 @@ example.Executor("kit").run()
     assert {finding.requirement for finding in judge(played, replies) if finding.verdict == "broken"} == {"readable"}
 
 
+@pytest.mark.nightly
 def test_a_silent_executor_ends_the_conformance_run_early(kafka: Kafka, book: Path) -> None:
     played, replies = play(kafka, load_book(book), Settings(price=Decimal(100), start_s=0.5))
     assert len(played.sent) == 1

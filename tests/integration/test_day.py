@@ -24,6 +24,8 @@ from tests.connectors.feeds.servers import Binance, Item
 from tests.integration.feeding import fed
 from tests.integration.lakes import PLACES, archiving, assert_same, behind, on_kafka, wait_for
 
+pytestmark = pytest.mark.nightly
+
 DAY_NS = 1_704_240_000 * NS_PER_S
 """Start of 2024-01-03 UTC, in nanoseconds."""
 TRADES = 2_880

@@ -139,6 +139,7 @@ def process_all(kafka: Kafka, start: int = 0, **changes: object) -> DeskPartitio
     return desk
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("snapshot_every_ns", [0, 10**18])
 def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka, snapshot_every_ns: int) -> None:
     last, rng = publish(kafka, HISTORY, 1), Random(2)

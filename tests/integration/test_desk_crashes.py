@@ -21,6 +21,8 @@ from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.live import DeskPart
 from tests.patience import PATIENCE_S, is_reached
 
+pytestmark = pytest.mark.nightly
+
 ROOT = Path(__file__).parents[2]
 STUCK = """
 import json, sys, threading, time

@@ -23,6 +23,8 @@ from tests.cli.drills import REMEDIES
 from tests.integration.session import ROOT, settings_of
 from tests.patience import PATIENCE_S, is_reached
 
+pytestmark = pytest.mark.nightly
+
 CHOSEN = os.environ.get("QUORUM_DRILLS", "stopped-book")
 AT_ONCE = "from quorum.cli.ops.drills import running; running.SETTLE_S = 0; from quorum.cli.main import run; run()"
 REAL_KEY = "QUORUM_VENUE_BINANCE_KEY"

@@ -152,6 +152,7 @@ def history() -> History:
     return replayed(1)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_killed_executor_neither_loses_nor_repeats_fills(kafka: Kafka, seed: int) -> None:
     rng = Random(seed)

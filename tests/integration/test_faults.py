@@ -33,6 +33,7 @@ from tests.patience import PATIENCE_S
 PLANS = (("kill-all", 1), ("kill-desk", 2), ("broker-SIGKILL", 3), ("producer", 4))
 
 
+@pytest.mark.nightly
 def test_faults_cause_no_loss_duplicates_or_divergence(make_broker: Callable[..., Broker], tmp_path: Path) -> None:
     results: list[Result] = []
     SessionRunner(tmp_path, make_broker()).run(PLANS, results.extend)

@@ -73,6 +73,7 @@ def test_trades_match_the_recording_after_a_disconnect_and_a_restart(
     assert ids == [event.id for event in events]
 
 
+@pytest.mark.nightly
 def test_quotes_match_the_recording(kafka: Kafka, recording: dict[str, list[Item]]) -> None:
     quotes = recording["bookTicker"]
 
@@ -93,6 +94,7 @@ def test_quotes_match_the_recording(kafka: Kafka, recording: dict[str, list[Item
         assert event.occurred_at == quote["T"] * NS_PER_MS
 
 
+@pytest.mark.nightly
 def test_worker_feed_publishes_until_terminated_and_logs_no_key(
     kafka: Kafka, recording: dict[str, list[Item]], tmp_path: Path
 ) -> None:

@@ -6,6 +6,7 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 
+import pytest
 from msgspec.structs import replace
 
 from benchmarks.fuzz import Fuzzing, neighbor_of
@@ -24,6 +25,7 @@ from tests.schemas.samples import full
 from tests.streams.papers import replayed
 
 
+@pytest.mark.nightly
 def test_hostile_records_on_every_topic_stop_no_role_and_no_command(kafka: Kafka, tmp_path: Path) -> None:
     with closing(Fuzzing(kafka, tmp_path, seed=1, only_live=True)) as fuzzing:
         result = fuzzing.run(1_500)

@@ -16,6 +16,7 @@ from random import Random
 from typing import cast
 
 import msgspec
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from quorum.connectors.files.trust import trust
@@ -191,6 +192,7 @@ def test_a_hanging_model_times_out_without_delaying_others(kafka: Kafka) -> None
     assert all(questions[0].deadline_at <= verdict.observed_at for verdict in failed)
 
 
+@pytest.mark.nightly
 def test_killed_gateways_leave_no_request_unanswered(kafka: Kafka) -> None:
     rng = Random(1)
     questions = requests(150)
@@ -229,6 +231,7 @@ def test_malformed_requests_go_to_the_dead_letters(kafka: Kafka) -> None:
     assert letters[0].payload == b"\xff\x00"
 
 
+@pytest.mark.nightly
 def test_a_rehearsal_gives_the_same_verdicts_as_a_replay(kafka: Kafka) -> None:
     questions = [request(number, model) for number in range(20) for model in ("words", "chart")]
     publish(kafka, questions)

@@ -11,6 +11,8 @@ from confluent_kafka import Consumer, Producer
 from quorum.streams.kafka.settings import Kafka
 from tests.contracts.kafka import CHECKS, Cluster
 
+pytestmark = pytest.mark.nightly
+
 
 @pytest.mark.parametrize("check", CHECKS)
 def test_kafka_keeps_the_contract(kafka: Kafka, check: Callable[[Cluster], None]) -> None:

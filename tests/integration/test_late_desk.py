@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import decode
@@ -14,6 +16,8 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import ORDERS, PAPER_FILLS
 from quorum.streams.lake.export import export
 from tests.integration.session import Session, sample_events, write_live_book
+
+pytestmark = pytest.mark.nightly
 
 
 def read(kafka: Kafka, topic: str, partition: int) -> list[Event]:

@@ -27,6 +27,8 @@ from tests.integration.session import Session
 from tests.integration.venues import NO_BACKLOG
 from tests.replay.archives import BTC, Row, archive, trade
 
+pytestmark = pytest.mark.nightly
+
 BOOK = f"""
 name: btc
 instruments: [{{id: {BTC}}}]

@@ -15,6 +15,8 @@ from deploy.kafka.broker import free_port, is_free, what_is_missing
 from tests.integration.session import ROOT
 from tests.patience import PATIENCE_S, wait_for
 
+pytestmark = pytest.mark.nightly
+
 PATCHED = """#!/bin/sh
 exec {python} -c "
 import sys

@@ -21,6 +21,8 @@ from tests.cli.commands import quorum
 from tests.integration.session import Session
 from tests.integration.venues import NO_BACKLOG
 
+pytestmark = pytest.mark.nightly
+
 BOOK = {
     "name": "btc",
     "instruments": [{"id": BTC, **TRADING_RULES}],

@@ -109,6 +109,7 @@ def test_a_client_that_obeys_a_tweet_causes_no_order(kafka: Kafka, server: Serve
     assert at_venue(kafka) == []
 
 
+@pytest.mark.nightly
 def test_a_confirmed_order_trades_at_the_best_venue(kafka: Kafka, server: Server) -> None:
     login, person = Login(server.url, server.token("propose")), server.person()
     with ExitStack() as stack, ExitStack() as elsewhere:

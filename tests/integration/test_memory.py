@@ -20,6 +20,8 @@ from quorum.streams.kafka.wire import BOOKS, SNAPSHOTS
 from tests.agents.memories import fill_memory
 from tests.integration.test_desk import HISTORY, PARTITION, process_all, publish
 
+pytestmark = pytest.mark.nightly
+
 
 def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SNAPSHOT_EVERY_NS", 0)

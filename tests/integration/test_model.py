@@ -6,6 +6,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_DAY
@@ -17,6 +19,8 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.lake.export import export
 from tests.integration.session import Session
 from tests.strategies.models import BTC, write_model
+
+pytestmark = pytest.mark.nightly
 
 
 def test_a_restarted_gateway_rebuilds_the_features_and_the_session_passes_an_audit(

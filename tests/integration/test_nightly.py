@@ -18,6 +18,8 @@ from tests.cli.commands import quorum
 from tests.integration.session import Session
 from tests.integration.test_status import patiently
 
+pytestmark = pytest.mark.nightly
+
 PRELUDE = """
 from quorum.agents import pipeline
 from tests.integration.test_nightly import experienced

@@ -158,6 +158,7 @@ def old_trades() -> Iterator[TradeTicked]:
         yield TradeTicked(id=f"ETH/USD@x/{at}", key="ETH/USD@x", occurred_at=at, observed_at=at, price=9.0, size=1.0)
 
 
+@pytest.mark.nightly
 def test_workers_wait_for_their_permissions_and_then_trade(
     guarded: Broker, administrator: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -374,6 +375,7 @@ def test_acl_verify_fails_without_an_authorizer(broker: Kafka, monkeypatch: pyte
     assert ended.err.endswith(" has no authorizer; set authorizer.class.name on its brokers\n")
 
 
+@pytest.mark.nightly
 def test_the_password_rotation_logs_in_like_a_client(guarded: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     host, port = guarded.login.split(":")
     monkeypatch.setattr(rotate, "connect", lambda _: socket.create_connection((host, int(port))))  # without TLS

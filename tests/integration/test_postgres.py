@@ -132,6 +132,7 @@ def locked(dsn: str, table: str) -> Iterator[Callable[[], bool]]:
         yield lambda: bool(query(dsn, waiting))
 
 
+@pytest.mark.nightly
 def test_tables_equal_the_log_after_kills_in_the_middle_of_a_transaction(
     server: Postgres, dsn: str, kafka: Kafka, start: Start
 ) -> None:

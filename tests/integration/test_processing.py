@@ -110,6 +110,7 @@ def test_bars_are_complete_and_consistent_after_a_takeover(
     assert first
 
 
+@pytest.mark.nightly
 def test_killed_workers_neither_lose_nor_change_bars(kafka: Kafka, tmp_path: Path) -> None:
     trades = [trade(KEYS[n % 3], n, n * NS_PER_S // 2, price=100.0 + n % 13, size=0.1) for n in range(20_000)]
     end = list(quotes(AT + 20_000 * NS_PER_S // 2 + 60 * NS_PER_MIN + LATENESS_NS))

@@ -23,6 +23,8 @@ from tests.integration.commits import wait_for_commits
 from tests.integration.session import ROOT, write_live_book
 from tests.patience import is_reached
 
+pytestmark = pytest.mark.nightly
+
 INSTRUMENT = "BTC/USD@synthetic"
 COUNT = 8
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
+import pytest
 import yaml
 from confluent_kafka import Consumer, TopicPartition
 
@@ -52,6 +53,8 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.lake.export import export
 from tests.integration.session import Session, archived_events
 from tests.patience import PATIENCE_S
+
+pytestmark = pytest.mark.nightly
 
 ROLES = ("sequencer", "desk", "gateway", "executor")
 SNAPSHOTS_EVERY_5_S = "from quorum.streams.desk import worker as desk; desk.SNAPSHOT_EVERY_NS = 5 * 10**9"

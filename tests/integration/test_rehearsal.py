@@ -16,6 +16,8 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.rehearsal.run import rehearse
 
+pytestmark = pytest.mark.nightly
+
 ROOT = Path(__file__).parents[2]
 SPANS = {
     ROOT / "tests/golden/session/book.yaml": (ROOT / "tests/golden/session/archive", None),

@@ -30,6 +30,8 @@ from tests.integration.commits import wait_for_commits
 from tests.integration.session import ROOT
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.nightly
+
 PASSWORD = "hunter2-Zq9"
 
 

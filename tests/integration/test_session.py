@@ -20,6 +20,8 @@ from tests.cli.commands import quorum
 from tests.integration.lakes import archiving, behind
 from tests.integration.session import Session, sample_events, write_live_book
 
+pytestmark = pytest.mark.nightly
+
 BARS = 400
 
 

@@ -166,6 +166,7 @@ def test_logs_the_full_cost_of_model_calls_over_http(kafka: Kafka, monkeypatch: 
     assert all(end.cost_usd <= start.worst_cost_usd for start, end in zip(starts(kafka), ends, strict=True))
 
 
+@pytest.mark.nightly
 def test_a_call_cut_off_by_a_crash_counts_at_its_worst_cost(kafka: Kafka) -> None:
     question = ask(0)
     publish(kafka, question)

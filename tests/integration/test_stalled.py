@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.export import export
 from tests.integration.session import Session, sample_events, write_live_book
+
+pytestmark = pytest.mark.nightly
 
 STALLING = """
 from pathlib import Path

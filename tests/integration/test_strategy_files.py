@@ -29,6 +29,8 @@ from quorum.streams.rehearsal.run import rehearse
 from tests.cli.commands import quorum
 from tests.integration.session import ARCHIVE, Session, sample_events, settings_of
 
+pytestmark = pytest.mark.nightly
+
 BOOK = """
 name: alpha
 instruments: [{id: BTC/USD@synthetic}]

@@ -5,10 +5,14 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.lake.export import export
 from tests.integration.session import Session, sample_events, write_live_book
+
+pytestmark = pytest.mark.nightly
 
 
 def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: Path) -> None:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.processing.feeding import newest_events
 from tests.connectors.feeds.text_sources import XSource
 from tests.integration.feeding import fed, published, wait_for_published
+
+pytestmark = pytest.mark.nightly
 
 COUNT = 300
 

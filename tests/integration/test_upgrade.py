@@ -16,6 +16,8 @@ from tests.integration.test_changes import other_release
 from tests.upgrades.recordings import RECORDED, Recording
 from tests.upgrades.scenario import take_over, upgrade
 
+pytestmark = pytest.mark.nightly
+
 
 @pytest.mark.parametrize("version", RECORDED)
 def test_takes_over_open_positions_and_finishes_them(version: str, kafka: Kafka, tmp_path: Path) -> None:

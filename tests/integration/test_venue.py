@@ -53,6 +53,7 @@ binance.BinanceVenue.place = place
 """
 
 
+@pytest.mark.nightly
 def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kafka: Kafka, tmp_path: Path) -> None:
     with trading(kafka, tmp_path) as session:
         engine = session.engine

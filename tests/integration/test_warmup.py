@@ -17,6 +17,8 @@ from tests.cli.commands import quorum
 from tests.integration.session import Session, write_live_book
 from tests.replay.archives import DAY, bar, table
 
+pytestmark = pytest.mark.nightly
+
 INSTRUMENT = "BTC/USD@synthetic"
 
 

@@ -14,11 +14,14 @@ from tests.system.kafka.producer import Producer
 from tests.system.kernel import Kernel
 from tests.system.seams import simulated
 from tests.system.workers import KAFKA
+from tests.tiers import sized
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("check", CHECKS)
 def test_the_simulated_cluster_keeps_the_contract(check: Callable[[Cluster], None]) -> None:
-    for seed in range(10):
+    for seed in range(sized(2, nightly=10)):
         broker = Broker(kernel := Kernel(seed))
         cluster = Cluster(KAFKA, partial(Consumer, broker), partial(Producer, broker), kernel.sleep)
         with simulated(broker, {}):

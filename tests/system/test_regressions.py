@@ -7,6 +7,8 @@ from dataclasses import replace
 from itertools import count
 from typing import cast
 
+import pytest
+
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
@@ -40,6 +42,7 @@ def process_of(simulation: Simulation, role: str) -> Process:
     return next(process for process in simulation.kernel.processes if process.name.startswith(role))
 
 
+@pytest.mark.slow
 def test_the_venue_executor_books_its_trades_although_its_clock_was_ahead_for_a_while() -> None:
     simulation = Simulation(1, CALM)
     for at_s, skew_s in ((2, 3_600), (70, 0)):
@@ -50,6 +53,7 @@ def test_the_venue_executor_books_its_trades_although_its_clock_was_ahead_for_a_
     assert outcome.counts["trade at the venue"]
 
 
+@pytest.mark.slow
 def test_a_new_book_gets_what_its_executor_writes_before_the_sequencer_knows_the_book() -> None:
     simulation = Simulation(1, CALM)
     books = simulation.broker.topics["books"][PARTITION]

@@ -17,6 +17,7 @@ SEEDS = range(16)
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.slow
 def test_the_system_survives_its_faults(capsys: pytest.CaptureFixture[str]) -> None:
     status = main(["--seeds", str(len(SEEDS)), "--workers", "1"])
     printed = capsys.readouterr().out
@@ -32,6 +33,7 @@ def test_the_system_survives_its_faults(capsys: pytest.CaptureFixture[str]) -> N
         assert state in printed
 
 
+@pytest.mark.nightly
 def test_a_seed_repeats_in_another_process_with_another_hash_seed() -> None:
     seeds = (2, 1, 0)
     script = f"from tests.system.run import Simulation; print(*(Simulation(n).run().digest for n in {seeds}))"
@@ -48,6 +50,7 @@ def test_each_bug_can_be_planted(name: str) -> None:
         pass
 
 
+@pytest.mark.nightly
 def test_a_planted_bug_is_found_and_the_printed_command_shows_it(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--planted", "--bug", "repeats-fills", "--seeds", "100", "--workers", "1"]) == 0
     _, _, arguments = capsys.readouterr().out.splitlines()[1].partition(COMMAND)

@@ -15,7 +15,6 @@ from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
 from quorum.cli.commands import Root
 from quorum.cli.output import guard_output
-from quorum.connectors.extras import not_installed
 from quorum.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import KafkaError, QuorumError
 
@@ -115,6 +114,8 @@ def run() -> None:
         extra = EXTRAS.get(module)
         if extra is None:
             raise
+        from quorum.connectors.extras import not_installed
+
         _exit_with_error(not_installed(module, extra), QuorumError.exit_code)
     except OSError as error:
         if error.filename is None and error.errno not in _UNWRITABLE:

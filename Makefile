@@ -97,7 +97,9 @@ kafka-jars: ## Fetch the jars listed in deploy/kafka/pom.xml and record their ch
 	@cd .kafka/lib && sha256sum *.jar >../../deploy/kafka/jars.sha256
 
 .PHONY: lock
-lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
+lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
+	@$(PY) -m pip install --quiet --require-hashes -r requirements/installer.lock
+	@$(COMPILE) --group installer --output-file requirements/installer.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra search --extra ray --extra gym --group dev \
 	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
@@ -117,7 +119,7 @@ lock: .venv-lock/bin/uv ## Regenerate the lock files from pyproject.toml (UPGRAD
 EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
-COMPILE = .venv-lock/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \
+COMPILE = .venv/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \
     --fork-strategy fewest --python-version 3.11 --generate-hashes --no-emit-index-url
 
 .PHONY: dist
@@ -148,7 +150,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 
 .PHONY: clean
 clean: ## Remove what the other targets have built
-	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-lock .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
@@ -184,6 +186,3 @@ clean: ## Remove what the other targets have built
 	@sh benchmarks/peers/setup.sh .venv-peers benchmarks/requirements-peers.txt && touch $@
 
 .venv/bin/python .venv-crosscheck/bin/python .venv-local/bin/python .venv-train/bin/python .venv-sbom/bin/python .venv-peers/bin/python: ;
-
-.venv-lock/bin/uv:
-	@python3 -m venv .venv-lock && .venv-lock/bin/python -m pip install --quiet --disable-pip-version-check uv

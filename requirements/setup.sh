@@ -39,6 +39,12 @@ else
     exit 1
 fi
 
+# uv installs several times faster, but does not read pip's settings. So pip stays in charge if it has an index of its own.
+install_with_uv() {
+    ! $pip config list | grep -q index && $pip install --quiet --require-hashes -r requirements/installer.lock &&
+        "$venv/bin/uv" pip install --quiet --no-config --python "$venv/bin/python" "$@"
+}
+
 # The lock is copied last, so an interrupted build starts again and a complete one is kept.
 if ! [ -x "$venv/bin/python" ] || ! cmp -s "$lock" "$venv/built.lock"; then
     echo "setup: building $venv with $("$python" -V) from $lock; this takes up to a minute, once" >&2
@@ -48,7 +54,8 @@ if ! [ -x "$venv/bin/python" ] || ! cmp -s "$lock" "$venv/built.lock"; then
         "$python" -m venv --clear $without_pip "$venv"
     fi
     # Python compiles a module when it is first imported; compiling all of them here takes a quarter of the time.
-    if ! $pip install --quiet --no-compile --require-hashes --only-binary :all: -r "$lock"; then
+    set -- --require-hashes --only-binary :all: -r "$lock"
+    if ! install_with_uv "$@" && ! $pip install --quiet --no-compile "$@"; then
         echo "setup: could not install the packages of $lock; fix pip's error above and run make again" >&2
         exit 1
     fi

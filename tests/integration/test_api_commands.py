@@ -44,6 +44,7 @@ def test_each_command_is_journaled_with_who_and_why(kafka: Kafka) -> None:
     assert [getattr(each, "reason", "") for each in logged] == [f"time to {name}" for name in names]
 
 
+@pytest.mark.nightly
 def test_retries_are_journaled_once_even_in_parallel_and_after_a_restart(kafka: Kafka) -> None:
     with serving_live(kafka) as server, ThreadPoolExecutor() as pool:
         first, second = pool.map(lambda bot: send(bot, "pause", "a"), [server.client("operate") for _ in range(2)])

@@ -135,6 +135,7 @@ def test_tabs_follow_the_book_over_one_stream_while_the_past_stands_still(page: 
     expect(other.get_by_role("main")).to_contain_text("No prediction has been measured")
 
 
+@pytest.mark.nightly
 def test_a_confirmation_is_for_the_trade_that_was_shown(page: Page, kafka: Kafka, complaints: list[str]) -> None:
     complaints.append("409")
     tick(kafka)

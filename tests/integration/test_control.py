@@ -154,6 +154,7 @@ def test_the_kill_switch_completes_once_all_positions_are_closed(kafka: Kafka) -
             assert commanded() == "killed"
 
 
+@pytest.mark.nightly
 def test_identical_commands_are_journaled_separately(kafka: Kafka) -> None:
     with sequencing(kafka), deciding(kafka):
         assert reported_seq(patiently("control", "resume", "btc")) < reported_seq(patiently("control", "resume", "btc"))

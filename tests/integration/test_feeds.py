@@ -20,6 +20,8 @@ from tests.connectors.feeds.servers import Binance, Item, binance_ticks
 from tests.integration.feeding import fed, published, wait_for_published
 from tests.integration.session import ROOT
 
+pytestmark = pytest.mark.nightly
+
 TICKS = REAL_DATA / "ticks" / "binance_usdm_btcusdt_20240808.raw.gz"
 KEY_VARIABLE = "QUORUM_TEST_FEED_KEY"
 KEY = "BTC/USDT:USDT@binanceusdm"

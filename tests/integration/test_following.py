@@ -21,6 +21,8 @@ from tests.replay.timeline.test_state import filled
 from tests.simulation.changing import SimulatedRun
 from tests.simulation.test_changing import run_of
 
+pytestmark = pytest.mark.nightly
+
 YEAR_S = 365 * 86_400
 
 

@@ -130,6 +130,7 @@ def test_restores_topics_byte_for_byte_at_their_offsets(
         assert held(target, *place) == found
 
 
+@pytest.mark.nightly
 def test_resumes_a_partial_restore(
     archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]], target: Kafka
 ) -> None:
@@ -202,6 +203,7 @@ def test_refuses_to_restore_over_other_records(
     assert held(target, "journal", 1) == []
 
 
+@pytest.mark.nightly
 def test_restores_a_lake_that_starts_after_offset_zero(kafka: Kafka, target: Kafka, tmp_path: Path) -> None:
     produce_ticks(kafka)
     produce_journal(kafka)

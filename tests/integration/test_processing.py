@@ -86,6 +86,7 @@ def by_id(events: Iterable[Event]) -> dict[str, Event]:
     return {event.id: event for event in events}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("loses_position", [False, True])
 def test_bars_are_complete_and_consistent_after_a_takeover(
     kafka: Kafka, loses_position: bool, monkeypatch: Any

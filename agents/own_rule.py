@@ -37,6 +37,7 @@ from quorum.schemas.events.decisions import NewsVetted, PositionWanted, RuleFail
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import as_name
 
+NOT_SHORTABLE = "it wanted short, but the instrument is not shortable"
 NOT_AMENDED = (
     "The rule changed the size, stop or target of a position that was already open. An open position keeps those of"
     " its entry; to trail a stop, return FLAT when the price reaches it."
@@ -115,7 +116,7 @@ class OwnRule(Agent[OwnRuleState]):
             ignored = self._ignored(k, wanted)
             if wanted.position < 0.0 and not any(self.book.instruments[i].shortable for i in self.listings[k]):
                 state.sides[k] = -1  # no stop or target would ever end it
-                turns.append(self._end(event, k, "it wanted short, but the instrument is not shortable"))
+                turns.append(self._end(event, k, NOT_SHORTABLE))
             elif side_of(wanted.position) != state.sides[k]:
                 values = in_words(zip(dict(self.graph.shown), shown, strict=True))
                 turns.append(self._turn(event, k, wanted, "; ".join(filter(None, (reason, values)))))

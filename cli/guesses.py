@@ -30,10 +30,11 @@ _NAMES_BY_ADVICE = {
         "validate, check, lint, test"
     ),
     "open report.html in the run's folder, or use `quorum serve RUN`": "report, plot, plot-profit, show",
+    "open round_trips.csv or trades.csv in the run's folder, or use `quorum serve RUN`": "trades, orders, fills",
     # Data
     "use `quorum import`": "ingest, load, convert-data, data import",
     "use `quorum data download`": "backfill, download, download-data, fetch, data backfill",
-    "use `quorum data check ARCHIVE --html FILE`": "data show, list-data",
+    "use `quorum data check ARCHIVE --html FILE`": "data show, data list, list-data",
     "use `quorum data sql`": "sql, query",
     "use `quorum data schema EVENT`": "schema, schema show, data schema show",
     "use `quorum data schema --validate FILE`": "schema check, data schema check",
@@ -90,3 +91,5 @@ _NAMES_BY_ADVICE = {
 }
 GUESSES = {name: advice for advice, names in _NAMES_BY_ADVICE.items() for name in names.split(", ")}
 """The words after `quorum`, to the advice."""
+OPTION_GUESSES = {"--start": "--from", "--since": "--from", "--end": "--to", "--until": "--to", "--output": "--out"}
+"""Options of other tools, to ours."""

@@ -14,6 +14,7 @@ import typer
 from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
 from quorum.cli.commands import Root
+from quorum.cli.guesses import OPTION_GUESSES
 from quorum.cli.output import guard_output
 from quorum.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import KafkaError, QuorumError
@@ -145,7 +146,9 @@ def _usage_sentence(error: UsageError) -> str:
     """Return the parser's complaint as one sentence that says what to do."""
     command = error.ctx.command_path if error.ctx else "quorum"
     if isinstance(error, NoSuchOption):
-        advice = f"did you mean {error.possibilities[0]}?" if error.possibilities else f"see `{command} --help`"
+        known = [name for each in error.ctx.command.params for name in each.opts] if error.ctx else []
+        meant = [guess] if (guess := OPTION_GUESSES.get(error.option_name)) in known else error.possibilities
+        advice = f"did you mean {meant[0]}?" if meant else f"see `{command} --help`"
         return f"`{command}` has no option {error.option_name}; {advice}"
     message = " ".join(error.format_message().split()).rstrip(".")
     message = message.replace(". Choose from:", ", one of").replace("Value error, ", "")

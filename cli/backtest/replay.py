@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
 
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine")
+_OUT = typer.Option(help="Folder for the run. Default: runs/BOOK, plus what --set changes; none for a RUN.")
 _LOG = typer.Option(
     help="decisions: omit questions and answers; none: no log, no report. Only full logs can be audited."
 )
@@ -38,7 +39,7 @@ def replay(
     start: Start = None,
     end: End = None,
     speed: Annotated[str, typer.Option(help="max, or a multiple of real time: 1x, 1000x.")] = "max",
-    out: Annotated[Path | None, typer.Option(help="Folder for the run. Default: runs/BOOK; none for a RUN.")] = None,
+    out: Annotated[Path | None, _OUT] = None,
     verdicts: Verdicts = None,
     cassette: Cassette = None,
     report: Annotated[bool, typer.Option(help="Write report.html.")] = True,
@@ -67,7 +68,7 @@ def replay(
         refuse_options(ctx, "a run, which is repeated as it was made", *_OF_A_BOOK)
         what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json)
         return
-    refuse_options(ctx, "a book, whose analysts.models and strategy.rule --set can change", "without", "added", "rule")
+    refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     from quorum.replay.collector import gc_paused
 
     with gc_paused():
@@ -79,7 +80,7 @@ def replay(
         read = load_book(book, overrides)
         settings = Settings(
             archive=archive_of(read, book, archive),
-            out=out or run_folder(read, book),
+            out=out or run_folder(read, book, overrides),
             start_ns=start_ns,
             end_ns=end_ns,
             verdicts=place_of(verdicts) if verdicts else None,

@@ -23,7 +23,8 @@ from quorum.replay.difference.whatif import answers_of, same_inputs
 from quorum.replay.report.compare import Finished
 from quorum.replay.run import Run
 from quorum.schemas.book.book import Book
-from quorum.strategies.runtime import check_code
+from quorum.schemas.errors import BookError
+from quorum.strategies.runtime import UntrustedError, check_code
 
 
 def what_if(
@@ -66,6 +67,11 @@ def _book(book: Book, settings: list[str], without: list[str], added: list[str],
     models = [name for name in book.analysts.models if name not in dropped] + added
     file = read_code(Path(rule)) if rule and rule.endswith(".py") else None
     change = Change(settings=assignments(settings), models=models, rule=None if file else rule)
-    changed = changed_book(book, change, file)
-    check_code(changed)
+    try:
+        changed = changed_book(book, change, file)
+        check_code(changed)
+    except UntrustedError as error:
+        if error.code == book.strategy.rule:
+            raise BookError(f"{error.code} is not trusted; name your copy with --rule {error.code.file}") from None
+        raise
     return changed

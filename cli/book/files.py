@@ -22,6 +22,8 @@ from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 
+MAX_FOLDER_CHARS = 120
+
 
 def load_book(path: Path, overrides: Sequence[str] | None = None) -> Book:
     """Read a BOOK.yaml, or the book.json of a run, to run it. Raises BookError with file, field and reason."""
@@ -57,10 +59,14 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[st
 
     Raises BookError if the file is unreadable or empty, or a path names no setting.
     """
+    if path.suffix == ".py":
+        raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
     try:
         data = read_yaml(path)
     except FileNotFoundError:
-        raise BookError(f"{path}: no such file; `quorum new BOOK.yaml` creates a book") from None
+        other = path.with_suffix(".yaml")
+        advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
+        raise BookError(f"{path}: no such file; {advice}") from None
     except OSError as error:
         raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
     except UnfitFileError as error:
@@ -191,15 +197,16 @@ def archive_of(book: Book, path: Path, option: str | None) -> Path | str:
     return book.archive if book.archive.startswith(S3_PREFIX) else path.parent / book.archive
 
 
-def run_folder(book: Book, path: Path) -> Path:
-    """Return the default folder of a book's run: runs/ plus the stem of the book's file.
+def run_folder(book: Book, path: Path, overrides: Sequence[str] | None = None) -> Path:
+    """Return the default folder of a book's run: runs/ plus the stem of the book's file, and what `--set` changed.
 
     The file's name is used because copies of a book often keep the book's name. Raises BookError if the folder contains
     the run of another book.
     """
     from quorum.replay.rundir import BOOK, RunDir
 
-    folder = Path("runs") / path.stem
+    changes = (re.sub(r"[^\w.=]+", "_", each) for each in overrides or ())
+    folder = Path("runs") / "+".join([path.stem, *changes])[:MAX_FOLDER_CHARS]
     if (folder / BOOK).is_file() and (other := RunDir(folder).book().name) != book.name:
         raise BookError(
             f"{folder}: contains a run of the book {other!r}, not of {book.name!r}; choose another folder with --out"

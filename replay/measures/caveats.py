@@ -96,6 +96,18 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
             f"Entries that expired: {watch.expired:,}, of which {watch.expired_in_part:,} left a smaller position than"
             " the rule wanted; see venue.max_volume_pct, risk.max_price_age_s and strategy.limit_expiry_s."
         )
+    if watch.expired_in_part and book.venue.max_volume_pct is not None:
+        yield (
+            f"The book fills at most {book.venue.max_volume_pct:g} % of a bar's volume. If the data counts ticks"
+            " instead of units, as MetaTrader's does, positions are far too small; set venue.max_volume_pct to null."
+        )
+    if watch.not_shorted:
+        yield (
+            f"Short positions that the rule wanted and the book did not take: {watch.not_shorted:,}. To allow them, set"
+            " `shortable: true` in `instruments`."
+        )
+    if watch.capped:
+        yield f"Entries that risk.max_position_pct kept smaller than the rule wanted: {watch.capped:,}."
     if watch.missed:
         yield (
             f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}. A real"

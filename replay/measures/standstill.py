@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.own_rule import NOT_AMENDED
+from quorum.agents.own_rule import NOT_AMENDED, NOT_SHORTABLE
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.replay.exchange.holdings import PASSED
 from quorum.replay.log import JOURNAL
@@ -68,6 +68,8 @@ class TradingWatch:
         """Numbers of entries that expired, and of those among them that had begun to fill."""
         self.missed = self.crowded_out = 0
         """Numbers of entries that were canceled beyond their stop or target, and that the exposure limit cut."""
+        self.capped = self.not_shorted = 0
+        """Numbers of entries that the position limit cut, and of shorts that the rule wanted and could not have."""
         self.answered_at = 0
         """When the book's own rule first answered; 0 if it never did, or the log does not say."""
         self.holdings: dict[str, Holdings] = defaultdict(Holdings)
@@ -139,6 +141,7 @@ class TradingWatch:
 
     def _on_position_wanted(self, event: PositionWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at
+        self.not_shorted += NOT_SHORTABLE in event.reason
 
     def _on_alert_raised(self, event: AlertRaised) -> None:
         self.was_not_amended |= event.text == NOT_AMENDED
@@ -148,6 +151,7 @@ class TradingWatch:
         if not event.reduce_only:
             self.refused.clear()
             self.crowded_out += any(clamp.limit == "max_exposure_pct" for clamp in event.clamps)
+            self.capped += any(clamp.limit == "max_position_pct" for clamp in event.clamps)
 
     def _on_trade_rejected(self, event: TradeRejected) -> None:
         if proposed_again(event.reason) is When.NOT_REFUSED:

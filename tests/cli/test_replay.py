@@ -65,6 +65,20 @@ def test_a_copied_book_writes_to_its_own_run_folder(tmp_path: Path, monkeypatch:
     assert "runs/copy: contains a run of the book 'btc', not of 'other'; choose" in refusal("replay", copy)
 
 
+def test_a_changed_setting_spares_the_run_of_the_book_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    path = book(tmp_path)
+    assert quorum("replay", path, *HOURS, "--no-report", "--set", "venue.taker_bps=50").code == 0
+    assert [each.name for each in Path("runs").iterdir()] == [f"{path.stem}+venue.taker_bps=50"]
+
+
+def test_a_near_miss_gets_what_was_meant(tmp_path: Path) -> None:
+    path = book(tmp_path)
+    assert refusal("replay", path.with_suffix(".yml")).endswith(f"{path}?")
+    assert refusal("replay", path, "--start", "2024-01-02").endswith("--from?")
+    assert "--rule mine.py" in refusal("replay", "mine.py")
+
+
 def test_json_prints_exactly_the_summary(tmp_path: Path) -> None:
     result = quorum("replay", SESSION / "book.yaml", "--out", tmp_path, "--json", "--no-report")
     assert (result.code, result.err) == (0, "")

@@ -8,6 +8,7 @@ import re
 from pathlib import Path
 
 import pytest
+import yaml
 
 from quorum.cli.book.files import load_book
 from quorum.connectors.files.code import read_code
@@ -94,7 +95,16 @@ def test_a_run_says_that_an_open_position_was_not_resized() -> None:
 def test_a_run_says_that_it_warmed_up_for_long_and_that_entries_stayed_small() -> None:
     Path("rsi.py").write_text(RULES[0].replace("buy=30.0", "slow=rsi(500), buy=30.0"))
     Path("rsi.yaml").write_text(BOOK + "venue: {max_volume_pct: 0.01}\n")
-    assert re.search(r"warmed up until 2024-01-01 08:21.*of which [1-9]\d* left a smaller", str(replay()["caveats"]))
+    caveats = str(replay()["caveats"])
+    assert re.search(r"warmed up until 2024-01-01 08:21.*of which [1-9]\d* left a smaller.*counts ticks", caveats)
+
+
+def test_a_run_counts_the_shorts_and_the_sizes_that_the_rule_did_not_get() -> None:
+    Path("rsi.py").write_text(RULES[0].replace("return FLAT", "return -1"))
+    book = yaml.safe_load(BOOK) | {"risk": {"order_pct": 100, "max_position_pct": 10}}
+    book["instruments"][0]["shortable"] = False
+    Path("rsi.yaml").write_text(yaml.safe_dump(book))
+    assert re.search(r"did not take: [1-9].*max_position_pct kept smaller.*: [1-9]", str(replay()["caveats"]))
 
 
 @pytest.mark.slow

@@ -50,7 +50,7 @@ def pytest_ignore_collect(collection_path: Path) -> bool | None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keep the tier's tests, and start with the longest: those on Kafka."""
+    """Keep the tier's tests, and start with the longest: the README's, then those on Kafka."""
     if TIER in ("quick", "slow"):
         items[:] = [item for item in items if tier_of(item) == TIER]
-    items.sort(key=lambda item: item.path.parent.name != "integration")
+    items.sort(key=lambda item: (item.path.stem != "test_front_page", item.path.parent.name != "integration"))

@@ -51,6 +51,7 @@ def test_replay_and_audit_from_a_bucket_match_those_from_a_folder(archive: str, 
     assert "every byte equal" in result.out
 
 
+@pytest.mark.nightly
 def test_a_sweep_from_a_bucket_matches_one_from_a_folder(archive: str, tmp_path: Path) -> None:
     found = []
     for name, options in (("folder", ("--workers", "1")), ("bucket", ("--workers", "2", "--archive", archive))):

@@ -120,7 +120,7 @@ def test_lake_build_makes_processed_bars_that_sql_can_read(tmp_path: Path) -> No
 
 
 @on_servers(*sized(["moto"], nightly=["moto", "seaweedfs"]))
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_lake_in_s3_gives_the_same_results_as_a_folder(s3_lake: str, tmp_path: Path) -> None:
     folder = write_lake(tmp_path / "lake", EVENTS)
     bucket = open_store(s3_lake)

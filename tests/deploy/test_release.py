@@ -70,7 +70,7 @@ def test_the_signed_tag_covers_the_files(tmp_path: Path) -> None:
     assert "the tag v1.0.0 exists" in obstacle("1.0.0")
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.usefixtures("_project")
 def test_builds_that_differ_are_not_released(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("VARIES", "1")

@@ -222,6 +222,7 @@ def test_workers_wait_for_their_permissions_and_then_trade(
         assert not re.search("uthoriz|restarting after a failure|not saved", log), log
 
 
+@pytest.mark.nightly
 def test_the_broker_rejects_writes_in_the_name_of_another_role(guarded: Broker, applied: None) -> None:
     """No role can write to the topics of another or open its transactions."""
     for role in ROLES:
@@ -282,6 +283,7 @@ def forgeries(stop: str) -> list[Event]:
     return events
 
 
+@pytest.mark.nightly
 def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp_path: Path) -> None:
     kafka = replace(login(guarded, "admin"), namespace="money.")
     create_topics(kafka)
@@ -331,6 +333,7 @@ def test_the_paper_executor_shares_nothing_that_it_can_write_with_another_role()
         assert own.kind != other.kind or not (own.name.startswith(other.name) or other.name.startswith(own.name))
 
 
+@pytest.mark.nightly
 def test_acl_verify_names_missing_and_excess_permissions(administrator: Kafka, guarded: Broker, applied: None) -> None:
     revoked = {role: next(right for right in reversed(rights_of(role)) if right.kind == TOPIC) for role in ROLES}
     granted = [rule_of(administrator, Right(TOPIC, name, AclOperation.WRITE), "mallory") for name in ("orders", "*")]
@@ -350,6 +353,7 @@ def test_acl_verify_names_missing_and_excess_permissions(administrator: Kafka, g
     change(administrator, Differences([], granted, []))
 
 
+@pytest.mark.nightly
 def test_names_the_permission_missing_to_join_a_group(guarded: Broker, applied: None) -> None:
     kafka = login(guarded, "viewer")
     with pytest.raises(KafkaException) as refused:
@@ -360,6 +364,7 @@ def test_names_the_permission_missing_to_join_a_group(guarded: Broker, applied: 
     )
 
 
+@pytest.mark.nightly
 def test_acl_commands_require_an_administrator(guarded: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     enter(login(guarded, "viewer"), monkeypatch)
     for options in ((), ("--apply",)):

@@ -209,7 +209,7 @@ def test_runs_with_the_same_ids_stay_apart_and_a_damaged_one_changes_nothing(dsn
     (copy / "log" / "signals.jsonl").write_bytes(b"")
     with pytest.raises(QuorumError, match="does not match"):
         project(dsn, copy)
-    with pytest.raises(QuorumError, match="not a run with a full log"):
+    with pytest.raises(QuorumError, match="not the folder of a run"):
         project(dsn, tmp_path)
     assert stored(dsn, f"run:{RUN.resolve()}") == stored(dsn, f"run:{copy}") == logged()
 

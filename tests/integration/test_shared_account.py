@@ -7,6 +7,7 @@ from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Kill
@@ -53,6 +54,7 @@ def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None
     assert first_kills(kafka, book, now) == [Kill(now - NS_PER_MIN)]
 
 
+@pytest.mark.nightly
 def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_path: Path) -> None:
     def has_written(kind: type) -> bool:
         return any(isinstance(event, kind) for event in history(kafka, "real")[0])

@@ -53,7 +53,7 @@ def test_replay_is_a_function_and_a_package_in_any_order(order: int, tmp_path: P
     assert re.match(r"\(book: .* Backtest a book", python(tmp_path, "-c", "\n".join(imports + checks)))
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_the_documentation_runs_once_as_a_script_without_a_main_guard(tmp_path: Path) -> None:
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "python.md").read_text("utf-8"), re.DOTALL)
     assert any("quorum.sweep(" in block for block in blocks)
@@ -72,7 +72,7 @@ print(json.dumps(nbclient.execute(notebook, config=sockets, startup_timeout=900,
 """
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_the_notebook_runs_and_shows_progress_tables_and_charts(tmp_path: Path) -> None:
     for name in ("notebook.ipynb", "btc.yaml"):
         shutil.copy(EXAMPLES / name, tmp_path)

@@ -26,16 +26,15 @@ from quorum.schemas.base import base_of
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import supervise
 
-@main.app.command()
 def part():
     supervise(None, Health("w"), "archiver", Mock(side_effect=[ValueError(), Mock()]), threading.Event())
 
-@main.app.command()
 def thread():
     helper = threading.Thread(target=base_of, args=(None,), name="helper")
     helper.start()
     helper.join()
 
+main.app = lambda **_: globals()[sys.argv[1]]()
 main.run()
 """
 

@@ -96,7 +96,7 @@ An error is one sentence on standard error. A run that fails or is interrupted l
 - `2`: bad input, a file that cannot be read or written, or a missing verdict if the book says `fail`.
 - `3`: Kafka does not answer, or rejects a record.
 - `4`: an agent failed, so the book stopped. `alerts.jsonl` names the event, and an audit fails at the same one.
-- `5`, `6`, `7`: a command to a live book is [not yet in full effect](operations.md#commands).
+- `5`, `6`, `7`: a command to a live book is [not yet in full effect](control.md#exit-codes).
 - `8`: another executor has taken over the account. Do not restart this one.
 - `70`: a part of the process crashed or hung. The log has the traceback.
 - `130`: interrupted by Ctrl-C. The result is marked as partial."""

@@ -223,6 +223,8 @@ def test_a_rejected_fill_raises_an_alert_unless_it_is_a_duplicate() -> None:
         letter = intake.accept(record(again, "paper-fills"), NOW)
         assert isinstance(letter, RecordRefused)
         assert (alert_about(letter, "alpha") is not None) == is_alert, letter.reason
+        real = msgspec.structs.replace(letter, position=letter.position.replace("paper-fills", "fills"))
+        assert (alert_about(real, "alpha") is not None) == is_alert, letter.reason
     letter = intake.accept(record(b"?", "ticks"), NOW)
     assert isinstance(letter, RecordRefused)
     assert alert_about(letter, "") is None

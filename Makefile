@@ -5,7 +5,7 @@ SHELL := /bin/sh
 PY := .venv/bin/python
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 WORKERS ?= $(CORES)
-PYTEST = $(PY) -m pytest -q $(if $(filter-out 0,$(WORKERS)),-n $(WORKERS) --dist loadfile --no-loadscope-reorder)
+PYTEST = $(PY) -m pytest -q -p no:schemathesis $(if $(filter-out 0,$(WORKERS)),-n $(WORKERS) --dist loadfile --no-loadscope-reorder)
 
 # Container images often set this. Every process would then compile the libraries that it imports again.
 unexport PYTHONDONTWRITEBYTECODE

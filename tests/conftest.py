@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import logging
 import os
@@ -49,9 +50,16 @@ def _frozen_heap() -> None:
     gc.freeze()
 
 
-def pytest_sessionfinish() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    """Let a worker of pytest-xdist end without freeing the objects of thousands of tests, which takes ten seconds."""
+    if hasattr(config, "workerinput"):
+        atexit.register(os._exit, 0)
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
     """Release the frozen objects; DuckDB would report its own as leaked."""
-    gc.unfreeze()
+    if not hasattr(session.config, "workerinput"):
+        gc.unfreeze()
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -50,7 +50,10 @@ def pytest_ignore_collect(collection_path: Path) -> bool | None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keep the tier's tests, and start with the longest: the README's, then those on Kafka."""
+    """Keep the tier's tests. Start with the longest, and mix files that wait for Kafka with files that compute."""
     if TIER in ("quick", "slow"):
         items[:] = [item for item in items if tier_of(item) == TIER]
-    items.sort(key=lambda item: (item.path.stem != "test_front_page", item.path.parent.name != "integration"))
+    files = list(dict.fromkeys(item.path for item in items))
+    waiting = [path for path in files if path.parent.name == "integration"]
+    places = {path: n for n, path in enumerate(files)} | {path: 3 * n for n, path in enumerate(waiting)}
+    items.sort(key=lambda item: (item.path.stem != "test_front_page", places[item.path], item.path))

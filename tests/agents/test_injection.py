@@ -116,6 +116,7 @@ def test_does_not_flag_ordinary_texts(text: str) -> None:
     assert screen(text).score < FLAGGED_FROM
 
 
+@pytest.mark.slow
 @given(st.one_of(st.text(max_size=200), st.lists(st.sampled_from(WORDS), max_size=30).map(" ".join)))
 def test_the_result_depends_only_on_the_text(text: str) -> None:
     found = screen(text)

@@ -69,6 +69,7 @@ def test_only_long_work_is_compiled_and_later_processes_load_it(monkeypatch: pyt
     assert jit.process.compiled_s == 0
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("undecided")
 def test_work_that_nobody_announced_adds_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(jit, "thread_time", iter(np.arange(10) * 0.6 * jit.COMPILE_S).__next__)

@@ -16,6 +16,7 @@ from tests.agents.scene import all_of
 from tests.agents.trading import fill_all
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_bulk_finds_the_same_breaches_as_single_rows_even_with_late_bars(seed: int) -> None:
     stage, random = Stage(max_move_pct=2, max_rolling_loss_pct=2), Random(seed)

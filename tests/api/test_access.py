@@ -79,6 +79,7 @@ def test_refuses_a_token_folder_that_others_can_write(tmp_path: Path) -> None:
         Credentials(tmp_path)
 
 
+@pytest.mark.slow
 def test_revoking_a_token_ends_its_open_streams(server: Server) -> None:
     @server.app.websocket("/ws/silent")
     async def silent(socket: WebSocket) -> None:

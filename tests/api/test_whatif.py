@@ -115,6 +115,7 @@ def test_a_what_if_ends_at_a_limit_and_leaves_nothing(
             assert [list(root.iterdir()) for root in tmp_path.glob("quorum-what-if-*")] == [[]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["MAX_KEPT", "MAX_KEPT_BYTES"])
 def test_only_so_many_run_and_are_kept(run: Path, url: str, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     started: list[Path] = []

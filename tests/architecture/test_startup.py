@@ -56,6 +56,7 @@ def test_help_imports_no_command() -> None:
     assert loaded("--help") & COMMAND_MODULES == frozenset()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("args", ["replay examples/btc.yaml --to 2024-01-01T03:00", "demo --days 2"])
 def test_a_short_replay_with_a_report_loads_nothing_unused(args: str, tmp_path: Path) -> None:
     used = loaded(*args.split(), "--out", str(tmp_path), prints="report.html")
@@ -64,6 +65,7 @@ def test_a_short_replay_with_a_report_loads_nothing_unused(args: str, tmp_path: 
     assert used & COMMAND_MODULES == {"cli.backtest.replay", f"cli.backtest.{args.split(maxsplit=1)[0]}"}
 
 
+@pytest.mark.slow
 def test_detects_slow_packages_that_are_loaded() -> None:
     probe = f"import sys; from quorum.replay import run; print(*({SLOW!r} & sys.modules.keys()))"
     ended = subprocess.run([sys.executable, "-c", probe], cwd=ROOT, capture_output=True, text=True, check=True)

@@ -30,6 +30,7 @@ STRANGERS: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variable", ["AWS_SECRET_ACCESS_KEY", "PATH", "QUORUM_KAFKA_PASSWORD"])
 @pytest.mark.parametrize("fields", STRANGERS.values(), ids=STRANGERS)
 def test_a_settings_file_cannot_send_an_arbitrary_environment_variable(

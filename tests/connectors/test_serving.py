@@ -96,6 +96,7 @@ def test_the_client_with_the_most_connections_loses_them_first() -> None:
     run(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "data",
     [b"", b"GET /page HT", ASK[:-2], b"POST /page HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx", ASK],

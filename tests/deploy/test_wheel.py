@@ -13,6 +13,8 @@ import pytest
 
 from tests.architecture.tree import ROOT, packages, tracked_files
 
+pytestmark = pytest.mark.slow
+
 
 def shipped() -> list[str]:
     """Return the tracked files that belong in the wheel, relative to the repository."""

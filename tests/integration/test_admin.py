@@ -59,6 +59,7 @@ def test_creates_every_topic_once(empty: Kafka) -> None:
     assert create_topics(empty) == []
 
 
+@pytest.mark.nightly
 def test_create_topics_waits_until_every_partition_is_ready(empty: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     led: set[tuple[str, int]] = set()
 
@@ -78,6 +79,7 @@ def test_creates_only_the_missing_topics(empty: Kafka) -> None:
     assert create_topics(empty) == [empty.name(topic.name) for topic in TOPICS if topic.name != "orders"]
 
 
+@pytest.mark.nightly
 def test_rehearsal_topics_keep_records_forever(kafka: Kafka) -> None:
     found = configs(kafka)
     assert {config["retention.ms"] for config in found.values()} == {"-1"}
@@ -99,6 +101,7 @@ def test_rejects_topics_with_a_wrong_partition_count(empty: Kafka) -> None:
     assert partitions(empty) == {"ticks": 3, "orders": 16}
 
 
+@pytest.mark.nightly
 def test_rejects_a_replication_factor_above_the_broker_count(empty: Kafka) -> None:
     with pytest.raises(KafkaError, match=rf"did not create topic {empty.name('ticks')}: .*replication factor"):
         create_topics(empty, replication=2)

@@ -80,6 +80,7 @@ def test_a_token_signs_only_if_it_was_issued_to(kafka: Kafka, tmp_path: Path, mo
     assert (signed.operator, signed.id.partition("/")[0]) == ("ann", "token:bot")
 
 
+@pytest.mark.nightly
 def test_limits_change_within_the_books_bounds(kafka: Kafka) -> None:
     with serving_live(kafka) as server:
         ann = server.person()

@@ -180,6 +180,7 @@ def test_an_archiver_reports_a_recreated_topic(kafka: Kafka, tmp_path: Path) -> 
         wait_for("it is reported", lambda: "recreated or truncated" in str(health.readyz()[1]["reasons"]))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("arguments", [["--topics", "tick"], ["book.yaml"]])
 def test_rejects_invalid_arguments_with_a_short_message(kafka: Kafka, tmp_path: Path, arguments: list[str]) -> None:
     worker = start_archiver(kafka, str(tmp_path), tmp_path / "log", *arguments)

@@ -61,6 +61,7 @@ def book(tmp_path: Path) -> Path:
     return tmp_path / "kit.yaml"
 
 
+@pytest.mark.nightly
 def test_the_paper_executor_honors_the_contract(kafka: Kafka, book: Path) -> None:
     assert not_shown(kafka, book, [*QUORUM, "ops", "worker", "executor"]) == set()
     answers = [decode(message.value() or b"") for message in read_back(kafka, "paper-fills", partition_of("kit"), 0)]

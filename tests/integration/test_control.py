@@ -245,11 +245,13 @@ def test_rejects_confirming_an_expired_or_unknown_trade(kafka: Kafka, name: str)
     assert f"has the ID {name!r}" in ended.err
 
 
+@pytest.mark.nightly
 def test_reports_that_there_are_no_dead_letters(kafka: Kafka) -> None:
     assert quorum("ops", "letters").out == "no dead letters\n"
     assert "no dead letter at news/0/1" in quorum("ops", "letters", "news/0/1").err
 
 
+@pytest.mark.nightly
 def test_limits_change_with_who_and_why_and_why_not_reads_the_live_book(kafka: Kafka) -> None:
     with sequencing(kafka), deciding(kafka):
         request_changes(kafka, [BOOK], "test")  # `quorum why` reads the settings from the log

@@ -167,6 +167,7 @@ def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka
     assert duplicates(found) == allowed > 0
 
 
+@pytest.mark.nightly
 def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fetch(kafka: Kafka) -> None:
     last, publisher = publish(kafka, HISTORY, 8), Publisher(kafka)
     records = [JournalRecord.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
@@ -259,6 +260,7 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
     assert [start for topic, start in reads if topic == JOURNAL] == [len(last) - 2]
 
 
+@pytest.mark.nightly
 def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", 0)
     names = [name for name in map("b{}".format, range(99)) if partition_of(name) == PARTITION][: SNAPSHOTS_AT_ONCE + 1]

@@ -30,6 +30,8 @@ from quorum.streams.monitoring.health import Health
 from tests.integration.session import write_live_book
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.nightly
+
 PLANS = (("kill-all", 1), ("kill-desk", 2), ("broker-SIGKILL", 3), ("producer", 4))
 
 

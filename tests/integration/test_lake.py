@@ -152,6 +152,7 @@ def test_resumes_a_partial_restore(
     assert held(target, "ticks", 3) == records["ticks", 3]
 
 
+@pytest.mark.nightly
 def test_an_interrupted_restore_can_be_resumed(
     archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]],
     target: Kafka,
@@ -177,6 +178,7 @@ def test_an_interrupted_restore_can_be_resumed(
         assert held(target, *place) == found
 
 
+@pytest.mark.nightly
 def test_a_single_gap_in_a_public_topic_gets_no_filler(target: Kafka, tmp_path: Path) -> None:
     store, found = FolderStore(tmp_path), segments("ticks", 3)
     fill(store, "ticks", 0, found)

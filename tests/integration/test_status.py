@@ -112,6 +112,7 @@ def pause(number: int) -> BookPaused:
     return BookPaused(id=f"p{number}", key=BOOK.name, occurred_at=now, observed_at=now, operator="ann")
 
 
+@pytest.mark.nightly
 def test_reports_that_no_book_is_running() -> None:
     ended = quorum("status", "--once")
     assert (ended.code, ended.err) == (0, "")
@@ -142,6 +143,7 @@ def test_shows_a_book_as_running_while_workers_run_it(kafka: Kafka) -> None:
         wait_for(lambda: re.search("btc +running", quorum("status").out) is not None)
 
 
+@pytest.mark.nightly
 def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
     with sequencing(kafka):
         pass
@@ -165,6 +167,7 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
         assert isinstance(view.alert, AlertRaised)
 
 
+@pytest.mark.nightly
 def test_lists_books_without_a_worker_and_retired_ones_on_request(kafka: Kafka) -> None:
     publisher = Publisher(kafka)
     changed, retired = full(BookChanged), full(BookRetired)
@@ -190,6 +193,7 @@ def test_reads_far_enough_back_for_the_profit_since_midnight(kafka: Kafka) -> No
         assert watcher.overview.books["btc"].profit_today(now) == (-5 if now - midnight > NS_PER_MIN else 0)
 
 
+@pytest.mark.nightly
 def test_marks_an_overview_of_only_the_newest_records_as_partial(kafka: Kafka) -> None:
     with sequencing(kafka):
         pass
@@ -252,6 +256,7 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
     assert lag.reason() == ""
 
 
+@pytest.mark.nightly
 def test_removes_the_gauges_of_a_retired_book(kafka: Kafka) -> None:
     with sequencing(kafka):
         pass
@@ -264,6 +269,7 @@ def test_removes_the_gauges_of_a_retired_book(kafka: Kafka) -> None:
     assert REGISTRY.get_sample_value("quorum_desk_seq", {"book": BOOK.name}) is None
 
 
+@pytest.mark.nightly
 def test_partition_bounds_cover_committed_records(kafka: Kafka) -> None:
     with sequencing(kafka) as sequencer:
         low, high = bounds_of(kafka, [(JOURNAL, PARTITION)])[JOURNAL, PARTITION]

@@ -105,6 +105,7 @@ def test_all_settings_of_a_sweep_share_one_budget(stub: StubModel, tmp_path: Pat
     assert 0 < (stub.prompt_tokens * 2 + stub.reply_tokens * 10) / 1e6 <= cap
 
 
+@pytest.mark.slow
 def test_a_recording_gives_up_on_an_unreachable_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bars(tmp_path / "archive", 600)
     monkeypatch.setattr(ask.Recording, "ask_model", lambda _, request: failed(request, "unavailable", 0))

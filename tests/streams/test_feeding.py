@@ -168,6 +168,7 @@ def test_honors_the_retry_delay_requested_by_a_source(name: str) -> None:
     assert host._pause_s(FeedError("gone")) < usual[-1]
 
 
+@pytest.mark.slow
 def test_restarts_a_silent_feed_and_reports_it_as_not_ready(name: str) -> None:
     feed = Script(lambda sink: sink.put(trade(1)), lambda sink: sink.put(trade(2)))
     host = run(feed, name, lambda host: len(sent(host)) == 2, stale_s=0.3)

@@ -24,6 +24,8 @@ from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.settings import Kafka
 
+pytestmark = pytest.mark.slow
+
 
 def following(run: Path, **timelines: Timeline) -> Sources:
     sources = Sources([run], Kafka(bootstrap="unused:9092"))

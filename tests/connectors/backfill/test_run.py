@@ -254,6 +254,7 @@ def test_many_trades_with_equal_times_are_fetched_exactly_once(exchange: str, tm
     assert (outcome.rows, outcome.gaps.missing) == (len(trades), 0)
 
 
+@pytest.mark.slow
 def test_a_response_that_is_not_json_does_not_end_the_backfill(tmp_path: Path) -> None:
     trades = [(i, (START_MS + i * 1_000) * NS_PER_MS, 100.0, 1.0, True) for i in range(900)]
     market = Market(trades=trades, page=90)

@@ -32,6 +32,7 @@ def listen(server: KrakenBars) -> Listener:
     return listener
 
 
+@pytest.mark.slow
 def test_websocket_bars_match_the_recording_across_a_disconnect() -> None:
     async def scenario() -> None:
         server = kraken_bars()
@@ -113,6 +114,7 @@ def coinbase_quotes() -> CoinbaseQuotes:
     return CoinbaseQuotes([{**message, "events": each} for each in events], products, tell=("quotes",))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "bid", "ask", "ask_size", "bid_sizes"),
     [(kraken_quotes, 105944.20, 105944.30, 3.2, [2.5, 0.75]), (coinbase_quotes, 68900.0, 68901.0, 0.5, [1.5, 0.75])],

@@ -232,6 +232,7 @@ def test_follows_new_files_in_a_folder_and_ignores_other_types(tmp_path: Path) -
     assert titles(followed(tmp_path, lambda: 1, more, removed)) == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bad", "why"),
     [

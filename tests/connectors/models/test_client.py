@@ -143,6 +143,7 @@ def test_does_not_retry_if_retry_after_exceeds_the_time_limit() -> None:
     assert len(stub.corrections) == 1
 
 
+@pytest.mark.slow
 def test_a_hanging_call_times_out_and_is_charged_at_the_worst_case() -> None:
     over = threading.Event()
 

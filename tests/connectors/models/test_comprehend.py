@@ -82,6 +82,7 @@ def test_an_error_or_incomplete_answer_fails_without_a_retry(
     assert len(server.requests) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "response", [Response(silent=True), Response(b"{}" * 1000, drip_s=0.1)], ids=["silent", "dripping"]
 )

@@ -72,6 +72,7 @@ def _book(book: Book, settings: list[str], without: list[str], added: list[str],
         check_code(changed)
     except UntrustedError as error:
         if error.code == book.strategy.rule:
-            raise BookError(f"{error.code} is not trusted; name your copy with --rule {error.code.file}") from None
+            advice = f"name your copy with --rule {error.code.file}, or run `quorum strategy trust FILE`"
+            raise BookError(f"{error.code} is not trusted; {advice}") from None
         raise
     return changed

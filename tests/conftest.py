@@ -6,9 +6,13 @@ import atexit
 import gc
 import logging
 import os
+import pkgutil
 import secrets
 import signal
+import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +58,14 @@ def pytest_configure(config: pytest.Config) -> None:
     """Let a worker of pytest-xdist end without freeing the objects of thousands of tests, which takes ten seconds."""
     if hasattr(config, "workerinput"):
         atexit.register(os._exit, 0)
+
+
+def pytest_collection_finish() -> None:
+    """Import the commands' modules now. One that was first imported during a test would keep that test's mocks."""
+    if cli := sys.modules.get("quorum.cli"):
+        for module in pkgutil.walk_packages(cli.__path__, "quorum.cli."):
+            with suppress(ModuleNotFoundError):  # not every environment has every extra
+                import_module(module.name)
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:

@@ -31,7 +31,7 @@ def token(
     ] = False,
     revoke: Annotated[bool, typer.Option("--revoke", help="End every token, link and session of NAME.")] = False,
 ) -> None:
-    """Give a program or a browser access to `quorum serve`.
+    """Create, list or revoke the tokens and login links of `quorum serve`.
 
     Prints a new bearer token for NAME, and stores only its hash. Every token can read. `replay` adds what-ifs and
     analyses, `propose` orders that must pass risk, and `operate` pause, resume, kill, decline and the review of texts.

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from quorum.replay.rundir import BOOK, RunDir
-from quorum.replay.timeline.reading import read_timeline
-from quorum.replay.timeline.timeline import Timeline
+from quorum.reports.timeline.reading import read_timeline
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.errors import ArchiveError, KafkaError, NotFoundError, QuorumError
 
 if TYPE_CHECKING:

@@ -36,7 +36,7 @@ from quorum.connectors.voters.finance.model import FINANCE
 from quorum.connectors.voters.letters.model import LETTERS
 from quorum.connectors.voters.lexicons import TEXTBLOB, VADER, TextVoter
 from quorum.connectors.voters.linear import CalibratedVoter
-from quorum.learning.data.headlines import is_held_out
+from quorum.research.learning.data.headlines import is_held_out
 
 PLAIN = 0.05
 """Threshold recommended by VADER's authors (Hutto and Gilbert 2014)."""

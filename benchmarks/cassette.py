@@ -20,9 +20,9 @@ from benchmarks.market import write_market
 from benchmarks.quorum_ema import INSTRUMENT, archived
 from benchmarks.stubmodel import StubModel, stub_model
 from quorum.replay.cassette.find import Span, estimate
-from quorum.replay.report.results import Summary
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
+from quorum.reports.pages.results import Summary
 from quorum.schemas.book.book import (
     AnalystSettings,
     Book,

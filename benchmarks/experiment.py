@@ -22,8 +22,8 @@ from typing import Any
 from benchmarks.market import write_market
 from benchmarks.quorum_ema import archived
 from benchmarks.sweep import BOOK
-from quorum.experiments.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
-from quorum.experiments.matrix.store import FILE
+from quorum.research.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
+from quorum.research.matrix.store import FILE
 
 STOPS = (15, 20, 25, 30, 40)
 UNDER_WAY_BYTES = 150_000

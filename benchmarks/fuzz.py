@@ -31,7 +31,6 @@ from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
 from deploy.kafka.broker import Broker, free_port
 from quorum.cli.book.files import load_book
 from quorum.cli.live.control import envelope
-from quorum.connectors.testvenue.server import serve
 from quorum.schemas.base import NS_PER_MS, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -45,6 +44,7 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.ops.commands import positions_of
+from quorum.testkit.venue.server import serve
 from tests.connectors.receivers import HttpReceiver, running
 from tests.connectors.venues.rig import PRICE
 from tests.integration.postgres import running_postgres

@@ -27,7 +27,7 @@ from rich.table import Table
 
 from benchmarks.exits import succeeds
 from benchmarks.market import write_market
-from quorum.experiments.gym.market import CANDLES
+from quorum.research.gym.market import CANDLES
 
 NAME, CASH, BOOKS, HALF_A_CENT = "BTC/USD@walk", 100_000, 4, 0.005
 BOOK = {

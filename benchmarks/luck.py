@@ -18,9 +18,9 @@ from rich.progress import track
 from rich.table import Table
 
 from quorum.agents.frame import Floats
-from quorum.experiments.luck.sharpe import Record, probabilistic_sharpe
-from quorum.experiments.luck.verdict import LEVEL, edges_of, judge
-from quorum.replay.measures.intervals import wilson
+from quorum.reports.measures.intervals import wilson
+from quorum.research.luck.sharpe import Record, probabilistic_sharpe
+from quorum.research.luck.verdict import LEVEL, edges_of, judge
 
 YEAR, TRIALS = 365, 50
 STRENGTHS = (1.0, 2.0, 3.0, 4.0)

@@ -17,10 +17,10 @@ import pyarrow.parquet as pq
 from benchmarks.market import COLUMNS
 from benchmarks.quorum_ema import INSTRUMENT, archived
 from benchmarks.realdata import REAL_DATA
-from quorum.replay.measures.scorecard import HEADINGS, scorecard
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
+from quorum.reports.measures.scorecard import HEADINGS, scorecard
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book

@@ -19,10 +19,10 @@ from rich.table import Table
 
 from benchmarks.market import write_market
 from benchmarks.quorum_ema import INSTRUMENT, archived
-from quorum.replay.report.results import Summary
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import Outcome, Setting, Sources, book_with, settings_of, sweep
+from quorum.reports.pages.results import Summary
 
 MINUTES = 365 * 24 * 60
 SETTINGS, WORKERS = 1_000, 2

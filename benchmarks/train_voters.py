@@ -24,7 +24,7 @@ from quorum.connectors.voters.finance import features as signs
 from quorum.connectors.voters.finance import model as finance
 from quorum.connectors.voters.letters import model as letters
 from quorum.connectors.voters.linear import BIAS, UNIT, CalibratedVoter, Curve, Feature, Weights, score_by
-from quorum.learning.data.headlines import FOLDS, fold, is_held_out
+from quorum.research.learning.data.headlines import FOLDS, fold, is_held_out
 
 LEAST_TEXTS = 3
 """Minimum number of texts with a feature; rarer features are ignored."""

@@ -19,13 +19,13 @@ import numpy as np
 from confluent_kafka import Consumer, TopicPartition
 
 from deploy.kafka.broker import Broker
-from quorum.connectors.testvenue.server import Dialect
 from quorum.connectors.venues.ccxt_binance import BinanceVenue
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.testkit.venue.server import Dialect
 from tests.integration.venues import VenueSession, trading
 
 PAUSE_S = 0.15

@@ -20,9 +20,6 @@ from typing import NamedTuple, cast
 from msgspec.structs import replace
 
 from quorum.agents.pipeline import Desk
-from quorum.connectors.testvenue.faults import FAULTS, ONLY_ON, Fault
-from quorum.connectors.testvenue.server import Dialect, serve
-from quorum.connectors.testvenue.simulation import Simulation
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
@@ -36,6 +33,9 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Market
 from quorum.streams.executor.driver import Driver
+from quorum.testkit.venue.faults import FAULTS, ONLY_ON, Fault
+from quorum.testkit.venue.server import Dialect, serve
+from quorum.testkit.venue.simulation import Simulation
 
 START = 1_704_094_200 * NS_PER_S
 """07:30 UTC, half an hour before funding is paid."""

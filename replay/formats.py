@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import numpy as np
 
-from quorum.replay.measures.metrics import Unit
+from quorum.reports.measures.metrics import Unit
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 
 NOTHING = "\N{EN DASH}"

@@ -31,19 +31,19 @@ from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import DecisionLog, NoLog, open_log
-from quorum.replay.measures import caveats
-from quorum.replay.measures.cautions import cautions
-from quorum.replay.measures.markets.unmodeled import unmodeled
-from quorum.replay.measures.prices import PriceSampler
-from quorum.replay.measures.standstill import TradingWatch
-from quorum.replay.measures.trades import iso
 from quorum.replay.pace import WallPacer
-from quorum.replay.report.deciders import decided_by, of_failures
-from quorum.replay.report.outputs import finish, write_summary
-from quorum.replay.report.results import NO_EVENT, Summary, Unlogged, days, priced_of, trial_of_run
 from quorum.replay.rundir import BOOK, LOG, Prices, new_run
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.replay.trials import record_trials
+from quorum.reports.measures import caveats
+from quorum.reports.measures.cautions import cautions
+from quorum.reports.measures.markets.unmodeled import unmodeled
+from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.standstill import TradingWatch
+from quorum.reports.measures.trades import iso
+from quorum.reports.pages.deciders import decided_by, of_failures
+from quorum.reports.pages.outputs import finish, write_summary
+from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, days, priced_of, trial_of_run
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode

@@ -31,18 +31,18 @@ from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.measures.curves import buy_and_hold, counted_days, returns_on
-from quorum.replay.measures.markets.unmodeled import unmodeled
-from quorum.replay.measures.marks import Priced, curve_of, marked_equity
-from quorum.replay.measures.metrics import CURVE_METRICS, measure
-from quorum.replay.measures.prices import PriceSampler
-from quorum.replay.measures.standstill import Stop, TradingWatch
-from quorum.replay.measures.unused import SettingsWatch
 from quorum.replay.pool import DIED, run_in_order
-from quorum.replay.report.deciders import of_fallback
 from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.trials import Trial, trial_of
+from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on
+from quorum.reports.measures.markets.unmodeled import unmodeled
+from quorum.reports.measures.marks import Priced, curve_of, marked_equity
+from quorum.reports.measures.metrics import CURVE_METRICS, measure
+from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.standstill import Stop, TradingWatch
+from quorum.reports.measures.unused import SettingsWatch
+from quorum.reports.pages.deciders import of_fallback
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book, with_values

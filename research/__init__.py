@@ -1,1 +1,1 @@
-"""The Python API for scripts and notebooks: it runs what the commands run, and returns tables and charts."""
+"""Questions that take many replays, the training of models, and the Python API for scripts and notebooks."""

@@ -9,10 +9,10 @@ from typing import Any
 
 from plotly import graph_objects
 
-from quorum.replay.report import figures, sweep
-from quorum.replay.report.page import TEMPLATES, TRADES_MARKED, chosen
-from quorum.replay.report.results import Results
 from quorum.replay.sweep import Outcome
+from quorum.reports.pages import figures, sweep
+from quorum.reports.pages.page import TEMPLATES, TRADES_MARKED, chosen
+from quorum.reports.pages.results import Results
 from quorum.research.table import Table
 
 Figure = Any

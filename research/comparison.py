@@ -10,17 +10,17 @@ from typing import Any
 import pyarrow as pa
 from msgspec.structs import astuple
 
-from quorum.experiments.luck.choice import NO_RESULT, read_choice
-from quorum.experiments.luck.verdict import Verdict
-from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
-from quorum.replay.measures.metrics import CURVE_METRICS
-from quorum.replay.report.compare import Finished
-from quorum.replay.report.compare import compare as compare_runs
-from quorum.replay.report.sweep import FIGURES
-from quorum.replay.report.tables import AMOUNT, TEXT, TIME, arrow_table
 from quorum.replay.sweep import Outcome
+from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
+from quorum.reports.measures.metrics import CURVE_METRICS
+from quorum.reports.pages.compare import Finished
+from quorum.reports.pages.compare import compare as compare_runs
+from quorum.reports.pages.sweep import FIGURES
+from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, arrow_table
 from quorum.research.books import Location
 from quorum.research.charts import Figure, returns_chart, sweep_chart
+from quorum.research.luck.choice import NO_RESULT, read_choice
+from quorum.research.luck.verdict import Verdict
 from quorum.research.run import Run
 from quorum.research.table import Displayed, Table
 from quorum.schemas.errors import BookError

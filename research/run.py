@@ -12,13 +12,13 @@ from typing import Any, get_args
 import pyarrow as pa
 
 from quorum.agents.rules.money import CONTEXT, ZERO
-from quorum.experiments.earnings.shares import earnings_of
 from quorum.replay.log import JOURNAL
-from quorum.replay.report.attribution.tables import attribute
-from quorum.replay.report.compare import METRICS, Finished
-from quorum.replay.report.outputs import equity_table
-from quorum.replay.report.results import Results
-from quorum.replay.report.tables import (
+from quorum.replay.rundir import RunDir
+from quorum.reports.pages.attribution.tables import attribute
+from quorum.reports.pages.compare import METRICS, Finished
+from quorum.reports.pages.outputs import equity_table
+from quorum.reports.pages.results import Results
+from quorum.reports.pages.tables import (
     AMOUNT,
     COUNT,
     FILLS,
@@ -30,9 +30,9 @@ from quorum.replay.report.tables import (
     fill_rows,
     round_trip_rows,
 )
-from quorum.replay.rundir import RunDir
 from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
+from quorum.research.earnings.shares import earnings_of
 from quorum.research.table import Displayed, Table
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.execution import (

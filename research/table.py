@@ -12,9 +12,9 @@ from typing import Any
 import pyarrow as pa
 
 from quorum.cli.output import visible
-from quorum.replay.explain.evidence import shorten
 from quorum.replay.formats import NOTHING, price
-from quorum.replay.report.tables import TIME
+from quorum.reports.explain.evidence import shorten
+from quorum.reports.pages.tables import TIME
 
 SHOWN_ROWS = 30
 CELL_CHARS = 48

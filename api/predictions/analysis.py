@@ -17,9 +17,9 @@ from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVot
 from quorum.api.predictions.symbols import Subject
 from quorum.api.sources import Source
 from quorum.connectors.voters import Opinion, offline_voters
-from quorum.replay.measures.trades import iso
-from quorum.replay.timeline.state import BookState, Status
-from quorum.replay.timeline.timeline import Timeline
+from quorum.reports.measures.trades import iso
+from quorum.reports.timeline.state import BookState, Status
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError

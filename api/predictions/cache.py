@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Generic, TypeVar
 from weakref import WeakKeyDictionary
 
-from quorum.replay.timeline.timeline import Timeline
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 
 T = TypeVar("T")

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from quorum.api.predictions.cache import Derived
-from quorum.replay.measures.scorecard import OUTCOME, Table, outcome_row, table_of
+from quorum.reports.measures.scorecard import OUTCOME, Table, outcome_row, table_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached

@@ -9,9 +9,9 @@ from msgspec.structs import asdict
 
 from quorum.agents.rules.money import plain
 from quorum.api.predictions.scores import Latency, ModelScore, ModelScores
-from quorum.replay.measures.scorecard import HitRate
-from quorum.replay.measures.trades import iso
-from quorum.replay.report.tables import inert
+from quorum.reports.measures.scorecard import HitRate
+from quorum.reports.measures.trades import iso
+from quorum.reports.pages.tables import inert
 
 HEADER = (
     *("book", "symbol", "timeframe", "regime", "model", "row", "start", "end"),

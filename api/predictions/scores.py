@@ -13,8 +13,8 @@ from quorum.agents.consensus import ACTIONS
 from quorum.agents.outcomes.scorecards import TIMEFRAMES
 from quorum.agents.rules.regime import REGIMES
 from quorum.api.predictions.columns import Columns, between, where
-from quorum.replay.measures.calibration import Calibration, calibration_of
-from quorum.replay.measures.scorecard import HitRate, Table, hit_rate
+from quorum.reports.measures.calibration import Calibration, calibration_of
+from quorum.reports.measures.scorecard import HitRate, Table, hit_rate
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.accounting import VOTE_NAME, Timeframe
 from quorum.schemas.fields import LATEST_NS, Regime

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from quorum.api.predictions.columns import COLUMNS
 from quorum.api.sources import Source, Sources
-from quorum.replay.timeline.timeline import Timeline
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.errors import NotFoundError, QuorumError
 
 

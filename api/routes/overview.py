@@ -12,9 +12,9 @@ from fastapi import APIRouter
 from quorum.api.sources import Source, Sources
 from quorum.api.wire import Json, Served, returns
 from quorum.connectors.files.plain import check_plain
-from quorum.replay.report.results import Ended
 from quorum.replay.rundir import SUMMARY
-from quorum.replay.timeline.state import BookState
+from quorum.reports.pages.results import Ended
+from quorum.reports.timeline.state import BookState
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 from quorum.streams.ops.bookview import State

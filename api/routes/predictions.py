@@ -22,7 +22,7 @@ from quorum.api.predictions.symbols import find_subject
 from quorum.api.security.scopes import needs
 from quorum.api.sources import Sources
 from quorum.api.wire import Json, Served, returns
-from quorum.replay.timeline.timeline import seq_of
+from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import Timeframe
 from quorum.schemas.fields import LATEST_NS, MAX_NAME_CHARS, MAX_NOTE_CHARS, Regime

@@ -22,8 +22,8 @@ from quorum.api.trading.account import account_of
 from quorum.api.trading.orders import DETAILS, order_of
 from quorum.api.trading.views import Account, Order
 from quorum.api.wire import Json, Served, returns
-from quorum.replay.timeline.market import Candles
-from quorum.replay.timeline.timeline import Timeline
+from quorum.reports.timeline.market import Candles
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.control import TradeRequested, TradeWithdrawn

@@ -24,7 +24,7 @@ from quorum.replay.difference.changes import Change, Changeable, changeable, cha
 from quorum.replay.difference.child import in_child
 from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
 from quorum.replay.difference.whatif import FROM_LIVE, Answers, answers_of, replay_changed
-from quorum.replay.report.compare import Finished
+from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import QuorumError
 
 MAX_RUNNING = 2

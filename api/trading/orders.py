@@ -7,7 +7,7 @@ from functools import partial
 from typing import TypeVar
 
 from quorum.api.trading.views import Order, OrderStatus, VenueOrder
-from quorum.replay.timeline.timeline import Timeline
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected

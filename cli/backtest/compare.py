@@ -64,8 +64,8 @@ def compare(
 
     Example: quorum compare runs/live --archive archive --html gap.html
     """
-    from quorum.experiments.imported.freqtrade import LATEST
     from quorum.replay.rundir import BOOK
+    from quorum.research.imported.freqtrade import LATEST
 
     if other is None:
         from quorum.cli.backtest.gap import compare_with_backtest
@@ -104,7 +104,7 @@ def print_comparison(compared: Comparison) -> None:
 
     from quorum.cli.console import Console
     from quorum.replay.formats import MINUS, measured, number
-    from quorum.replay.report.compare import METRICS
+    from quorum.reports.pages.compare import METRICS
 
     settings = Table(*(Column(name, overflow="fold") for name in ("setting", "A", "B")), box=SIMPLE)
     for changed in compared.settings:

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING
 from quorum.cli.output import print_json
 
 if TYPE_CHECKING:
-    from quorum.replay.report.earnings import VoterEarnings
+    from quorum.reports.pages.earnings import VoterEarnings
 
 
 def compute(run: Path, archive: str | None, workers: int, keep: bool) -> VoterEarnings:
     """Replay every coalition of a run's voters with a progress bar. With `keep`, add the result to the run."""
     from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.store.protocol import place_of
-    from quorum.experiments.earnings.shares import earnings_of
-    from quorum.replay.report.compare import Finished
-    from quorum.replay.report.earnings import keep_earnings
+    from quorum.reports.pages.compare import Finished
+    from quorum.reports.pages.earnings import keep_earnings
+    from quorum.research.earnings.shares import earnings_of
 
     finished = Finished.read(run)
     replays = 2 ** len(finished.book.analysts.models)
@@ -35,8 +35,8 @@ def print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
     from rich.table import Column, Table
 
     from quorum.cli.console import Console
-    from quorum.replay.report.earnings import HEADINGS
     from quorum.replay.rundir import EARNINGS, REPORT
+    from quorum.reports.pages.earnings import HEADINGS
 
     figures = (Column(heading, justify="right", overflow="fold") for heading in HEADINGS[1:])
     table = Table(
@@ -59,9 +59,9 @@ def print_orders(run: Path, voter: str, silent: list[str], archive: str | None, 
     """Print the orders that a voter changed: one per line, however narrow the terminal is, so that ids stay whole."""
     from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.store.protocol import place_of
-    from quorum.experiments.earnings.shares import step_of
-    from quorum.replay.report.compare import Finished
-    from quorum.replay.report.earnings import ORDER_HEADINGS
+    from quorum.reports.pages.compare import Finished
+    from quorum.reports.pages.earnings import ORDER_HEADINGS
+    from quorum.research.earnings.shares import step_of
 
     finished, replays = Finished.read(run), 2 + bool(silent)
     with fetch_progress(f"{replays} replays", replays) as advance:

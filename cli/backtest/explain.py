@@ -13,8 +13,8 @@ from quorum.cli.output import print_json
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.experiments.luck.verdict import Verdict
-    from quorum.replay.report.attribution.tables import Attribution
+    from quorum.reports.pages.attribution.tables import Attribution
+    from quorum.research.luck.verdict import Verdict
 
 BAR_CHARS = 10
 _BY = typer.Option(help="Only this table: source, model, instrument, regime, side, holding or hour. Repeatable.")
@@ -51,8 +51,8 @@ def explain(
     Example: quorum explain runs/btc-sweep
     """
     from quorum.cli.backtest import earnings
-    from quorum.experiments.luck.choice import read_choice
     from quorum.replay.rundir import BOOK
+    from quorum.research.luck.choice import read_choice
 
     if orders:
         refuse_options(ctx, "--orders", "by", "other_trials", "workers", "keep")
@@ -83,8 +83,8 @@ def _attribution(run: Path, by: list[str] | None) -> Attribution:
     from msgspec.structs import replace
 
     from quorum.replay.difference.changes import one_of
-    from quorum.replay.report.attribution.tables import TITLES, attribute
-    from quorum.replay.report.compare import Finished
+    from quorum.reports.pages.attribution.tables import TITLES, attribute
+    from quorum.reports.pages.compare import Finished
 
     keys = [one_of(TITLES, key, "table") for key in by or TITLES]
     finished = Finished.read(run)
@@ -97,7 +97,7 @@ def _print_profit(found: Attribution) -> None:
 
     from quorum.cli.console import Console
     from quorum.replay.formats import signed
-    from quorum.replay.report.attribution.tables import TITLES
+    from quorum.reports.pages.attribution.tables import TITLES
 
     figures = (Column(heading, justify="right", no_wrap=True) for heading in ("Trades", found.currency))
     table = Table(Column(overflow="fold"), *figures, Column(no_wrap=True))
@@ -120,7 +120,7 @@ def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> No
     from rich.table import Column, Table
 
     from quorum.cli.console import Console
-    from quorum.experiments.luck.explain import LIMITS, explained
+    from quorum.research.luck.explain import LIMITS, explained
 
     console = Console(highlight=False)
     console.print(verdict.sentence, style="bold", soft_wrap=True)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from quorum.cli.output import print_json
 
 if TYPE_CHECKING:
-    from quorum.experiments.gap.chain import Gap
+    from quorum.research.gap.chain import Gap
 
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
@@ -17,9 +17,9 @@ def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html
     from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.files.code import read_code
     from quorum.connectors.store.protocol import place_of
-    from quorum.experiments.gap.chain import split_gap
-    from quorum.experiments.gap.page import write_gap
-    from quorum.experiments.gap.steps import Step
+    from quorum.research.gap.chain import split_gap
+    from quorum.research.gap.page import write_gap
+    from quorum.research.gap.steps import Step
 
     files = [read_code(path) for path in code]
     with fetch_progress("replays", len(Step)) as advance:
@@ -33,8 +33,8 @@ def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html
 
 
 def _print(found: Gap) -> None:
-    from quorum.experiments.gap.page import headline, remarks, rows
     from quorum.replay.formats import moment
+    from quorum.research.gap.page import headline, remarks, rows
 
     lines = [f"{found.book}, {moment(found.start)} to {moment(found.end)} UTC", headline(found), ""]
     for row in rows(found):

@@ -10,8 +10,8 @@ from quorum.cli.output import print_json
 if TYPE_CHECKING:
     from rich.table import Table
 
-    from quorum.experiments.imported.compare import TradesCompared
-    from quorum.experiments.imported.trades import Trade
+    from quorum.research.imported.compare import TradesCompared
+    from quorum.research.imported.trades import Trade
 
 MAX_LISTED = 5
 
@@ -20,7 +20,7 @@ def compare_with_engine(
     run: Path, other: Path, strategy: str, within_s: int | None, instruments: list[str], as_json: bool
 ) -> None:
     """Print a run's closed trades beside those of another engine. `instruments` are written THEIRS=OURS."""
-    from quorum.experiments.imported import compare
+    from quorum.research.imported import compare
 
     names = {theirs: ours for theirs, _, ours in (each.partition("=") for each in instruments)}
     compared = compare.compare_trades(run, other, strategy, within_s, names)
@@ -32,8 +32,8 @@ def compare_with_engine(
 
 def _print(compared: TradesCompared) -> None:
     from quorum.cli.console import Console
-    from quorum.experiments.imported.compare import MEASURES
     from quorum.replay.formats import measured, signed
+    from quorum.research.imported.compare import MEASURES
 
     console, matches, engine = Console(highlight=False), compared.matches, compared.engine
     ours, theirs = sum(each.b is None for each in matches), sum(each.a is None for each in matches)

@@ -15,13 +15,13 @@ from quorum.cli.asking import INCOMPLETE, INTERRUPTED, asking_progress, stopped_
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.experiments.matrix.experiment import Preview
-    from quorum.experiments.matrix.folds import Folds
-    from quorum.experiments.matrix.plan import Plan
-    from quorum.experiments.matrix.runner import Advance
-    from quorum.experiments.matrix.summary import Summary
     from quorum.replay.pool import Pool
     from quorum.replay.settings import Reached
+    from quorum.research.matrix.experiment import Preview
+    from quorum.research.matrix.folds import Folds
+    from quorum.research.matrix.plan import Plan
+    from quorum.research.matrix.runner import Advance
+    from quorum.research.matrix.summary import Summary
 
 SHOWN = 10
 MAX_ROWS = 200_000
@@ -33,8 +33,8 @@ def run_matrix(
 ) -> None:
     """Run a matrix and print its ranking, or only estimate its size and cost. Exits 1 if rows failed."""
     from quorum.cli.backtest.matrixfile import load_plan
-    from quorum.experiments.matrix.experiment import count_rows, preview_of
-    from quorum.experiments.matrix.folds import folds_of
+    from quorum.research.matrix.experiment import count_rows, preview_of
+    from quorum.research.matrix.folds import folds_of
 
     if ray and workers:
         raise BookError("--ray uses every core of the cluster; leave out --workers")
@@ -62,12 +62,12 @@ def run_matrix(
 
 
 def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> Summary:
-    from quorum.experiments.matrix.asking import Asker
-    from quorum.experiments.matrix.experiment import count_rows, run_experiment
-    from quorum.experiments.matrix.outputs import PAGE, write_outputs
-    from quorum.experiments.matrix.runner import Runner
-    from quorum.experiments.matrix.store import Store
-    from quorum.experiments.matrix.summary import summarize
+    from quorum.research.matrix.asking import Asker
+    from quorum.research.matrix.experiment import count_rows, run_experiment
+    from quorum.research.matrix.outputs import PAGE, write_outputs
+    from quorum.research.matrix.runner import Runner
+    from quorum.research.matrix.store import Store
+    from quorum.research.matrix.summary import summarize
 
     with closing(Store(folder)) as store, _progress(count_rows(plan, folds)) as advance:
         asker = Asker(store, cassette, plan.matrix.budget_usd, _watch)
@@ -87,7 +87,7 @@ def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> 
 
 def _pool(ray: str | None, workers: int | None) -> Pool:
     if ray:
-        from quorum.experiments.matrix.cluster import RayPool
+        from quorum.research.matrix.cluster import RayPool
 
         return RayPool(ray)
     from loky import cpu_count
@@ -98,7 +98,7 @@ def _pool(ray: str | None, workers: int | None) -> Pool:
 
 
 def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
-    from quorum.experiments.matrix.experiment import check_periods, count_rows, preview_of
+    from quorum.research.matrix.experiment import check_periods, count_rows, preview_of
 
     preview = preview_of(plan)
     check_periods(plan, preview)
@@ -112,7 +112,7 @@ def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
 
 
 def _price(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
-    from quorum.experiments.matrix.experiment import estimate_costs
+    from quorum.research.matrix.experiment import estimate_costs
 
     found = estimate_costs(plan, preview, folds, cassette)
     if not found:
@@ -154,9 +154,9 @@ def _print(summary: Summary) -> None:
     from rich.table import Table
 
     from quorum.cli.console import Console
-    from quorum.experiments.matrix.outputs import shown_metrics
-    from quorum.experiments.matrix.summary import HOW_RANKED
     from quorum.replay.formats import measured, short_labels
+    from quorum.research.matrix.outputs import shown_metrics
+    from quorum.research.matrix.summary import HOW_RANKED
 
     console, metrics, best = Console(highlight=False), shown_metrics(summary), summary.ranking[:SHOWN]
     console.print(summary.conclusion, summary.out_of_sample, sep="\n", style="bold", soft_wrap=True)

@@ -14,10 +14,10 @@ from quorum.cli.book.overrides import check_not_varied, parse_vary
 from quorum.cli.span import parse_span
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.connectors.store.protocol import place_of
-from quorum.experiments.matrix.folds import joined
-from quorum.experiments.matrix.plan import BookFile, Plan, Window
-from quorum.experiments.matrix.spec import Matrix, RankBy
 from quorum.replay.sweep import MEASURING, check_comparable, settings_of
+from quorum.research.matrix.folds import joined
+from quorum.research.matrix.plan import BookFile, Plan, Window
+from quorum.research.matrix.spec import Matrix, RankBy
 from quorum.schemas.errors import BookError
 
 

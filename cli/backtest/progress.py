@@ -13,8 +13,8 @@ from rich.table import Table
 from quorum.cli.asking import asking_progress, stopped_by_interrupt
 from quorum.cli.console import Bar, Console
 from quorum.replay.log import NOT_AUDITABLE
-from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.settings import Progress as Reached
+from quorum.reports.pages.results import Summary, Unlogged
 from quorum.schemas.base import NS_PER_S
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from quorum.cli.span import parse_span
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.replay.report.results import Summary, Unlogged
     from quorum.replay.settings import Settings
+    from quorum.reports.pages.results import Summary, Unlogged
     from quorum.schemas.book.book import Book
 
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine")
@@ -164,7 +164,7 @@ def _run_and_print(book: Book, settings: Settings, as_json: bool) -> bool:
 
 def _print(summary: Summary | Unlogged, out: Path, report: bool, as_json: bool) -> None:
     from quorum.cli.backtest.progress import print_summary
-    from quorum.replay.report.results import Unlogged
+    from quorum.reports.pages.results import Unlogged
 
     if as_json:
         sys.stdout.write((out / "summary.json").read_text("utf-8"))

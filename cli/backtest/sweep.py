@@ -19,8 +19,8 @@ from quorum.schemas.errors import BookError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorum.experiments.luck.verdict import Verdict
     from quorum.replay.sweep import Build, Outcome, Setting, Sources
+    from quorum.research.luck.verdict import Verdict
 
 SHOWN = 10
 TABLE, PAGE = "sweep.csv", "sweep.html"
@@ -115,12 +115,12 @@ def run_sweep(
     """
     from quorum.cli.book.files import build_book
     from quorum.cli.console import Bar
-    from quorum.experiments.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
-    from quorum.experiments.luck.explain import LIMITS, explained
     from quorum.replay.newfolder import NewFolder
-    from quorum.replay.report.sweep import Conclusion, write_sweep_page, write_table
     from quorum.replay.sweep import sweep as outcomes_of
     from quorum.replay.trials import record_trials
+    from quorum.reports.pages.sweep import Conclusion, write_sweep_page, write_table
+    from quorum.research.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
+    from quorum.research.luck.explain import LIMITS, explained
 
     build = partial(build_book, path=path)
     book = build(data)
@@ -164,7 +164,7 @@ def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
 
     from quorum.cli.console import Console
     from quorum.replay.formats import short_labels
-    from quorum.replay.measures.comparison import HOW_RANKED, ranked, sweep_caveats
+    from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
     title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else None

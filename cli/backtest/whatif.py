@@ -20,8 +20,8 @@ from quorum.replay.collector import gc_paused
 from quorum.replay.difference.changes import Change, changed_book, one_of
 from quorum.replay.difference.comparison import compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
-from quorum.replay.report.compare import Finished
 from quorum.replay.run import Run
+from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.strategies.runtime import UntrustedError, check_code

@@ -16,7 +16,7 @@ from quorum.schemas.errors import ArchiveError, DivergedError
 if TYPE_CHECKING:
     import msgspec
 
-    from quorum.replay.explain.finding import Finder
+    from quorum.reports.explain.finding import Finder
 
 _LIKE_AN_ID = re.compile(r"(?=.*\d)[0-9a-f]{4,}")
 _TARGET = typer.Argument(
@@ -71,8 +71,8 @@ def _explain_id(
 ) -> None:
     """Explain the order or the verdict with this id. Only a run has what explains an order."""
     from quorum.cli.backtest.why_text import order_lines, verdict_lines
-    from quorum.replay.explain.evidence import explain
-    from quorum.replay.explain.why import order_or_verdict, why_verdict
+    from quorum.reports.explain.evidence import explain
+    from quorum.reports.explain.why import order_or_verdict, why_verdict
     from quorum.schemas.events.execution import OrderRequested
 
     event = order_or_verdict(place, prefix) if run else None
@@ -108,7 +108,7 @@ def _place(
 ) -> tuple[Finder, list[Path | str]]:
     """Return the source to search for an id, and the archives to search for the events that a verdict cites."""
     from quorum.connectors.store.protocol import place_of
-    from quorum.replay.explain.finding import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
+    from quorum.reports.explain.finding import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
 
     if (run is not None) + bool(lake) + live != 1:
         raise ArchiveError("an id needs exactly one of --run, --lake and --live; for a live book, write live:NAME")

@@ -12,10 +12,10 @@ import typer
 
 from quorum.replay.formats import moment
 from quorum.replay.rundir import BOOK
-from quorum.replay.timeline.misses import Miss
-from quorum.replay.timeline.reading import read_timeline
-from quorum.replay.timeline.timeline import Timeline
-from quorum.replay.timeline.why_not import WhyNot, why_not
+from quorum.reports.timeline.misses import Miss
+from quorum.reports.timeline.reading import read_timeline
+from quorum.reports.timeline.timeline import Timeline
+from quorum.reports.timeline.why_not import WhyNot, why_not
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, BookError, QuorumError
 

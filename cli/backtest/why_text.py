@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import msgspec
 
-from quorum.replay.explain.evidence import Answer, Evidence, Signal
-from quorum.replay.explain.why import Call, Cited, Why
 from quorum.replay.formats import moment
-from quorum.replay.timeline.describe import describe, describe_check, describe_neighbour, describe_route
+from quorum.reports.explain.evidence import Answer, Evidence, Signal
+from quorum.reports.explain.why import Call, Cited, Why
+from quorum.reports.timeline.describe import describe, describe_check, describe_neighbour, describe_route
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.verdicts import ModelCallEnded, TextPart, VerdictGiven
 from quorum.streams.monitoring.logs import printable

@@ -186,7 +186,7 @@ def _agreement(each: Overlap) -> str:
 
 def _write_map(archive: str, html: Path) -> None:
     from quorum.connectors.inspection.coverage import coverage
-    from quorum.replay.report.coverage import write_coverage_page
+    from quorum.reports.pages.coverage import write_coverage_page
 
     found = _read(archive, "mapping", coverage)
     try:

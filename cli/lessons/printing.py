@@ -14,8 +14,8 @@ from quorum.agents.lessons.status import LessonEvent, lessons_in
 from quorum.cli.console import Console
 from quorum.cli.lessons.sources import History
 from quorum.replay.formats import day
-from quorum.replay.report.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
-from quorum.replay.timeline.describe import describe
+from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
+from quorum.reports.timeline.describe import describe
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.lessons import name_of
 

@@ -18,10 +18,10 @@ from quorum.cli.backtest.progress import run_with_progress
 from quorum.cli.book.files import archive_of, load_book
 from quorum.cli.cluster import cluster, loaded_registry, running_book
 from quorum.cli.span import parse_span
-from quorum.replay.report.lessons import read_cases, read_lessons
 from quorum.replay.run import Run
 from quorum.replay.rundir import open_run
 from quorum.replay.settings import Settings
+from quorum.reports.pages.lessons import read_cases, read_lessons
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, QuorumError

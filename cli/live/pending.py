@@ -198,7 +198,7 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
 def _document(history: History | None) -> dict[str, object]:
     if history is None:
         return {}
-    from quorum.replay.report.lessons import win_rates
+    from quorum.reports.pages.lessons import win_rates
 
     return {"lessons": history.lessons, "win_rates": win_rates(history.book, history.cases)}
 

@@ -14,8 +14,8 @@ from quorum.schemas.errors import BookError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorum.learning.boost.train import Examples, Period
-    from quorum.learning.card import Metric
+    from quorum.research.learning.boost.train import Examples, Period
+    from quorum.research.learning.card import Metric
     from quorum.schemas.book.book import Book
 
 RULE, MODELS = "boost.py", "boost.json"
@@ -50,9 +50,9 @@ def boost(
     from quorum.cli.console import Bar
     from quorum.cli.span import parse_span
     from quorum.connectors.files.code import read_code, read_source
-    from quorum.learning.boost import train
     from quorum.replay.archive.sources import open_archive
     from quorum.replay.settings import Settings
+    from quorum.research.learning.boost import train
     from quorum.schemas.base import NS_PER_S
     from quorum.strategies.model.features import FeatureRows
 
@@ -89,9 +89,9 @@ def _without_votes(settings: dict[str, Any]) -> dict[str, Any]:
 def _write(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:
     import msgspec
 
-    from quorum.learning.card import CARD, Card, file_sha256, training_software, write_card
-    from quorum.learning.data.votes import round_trip_bps
     from quorum.replay.newfolder import NewFolder
+    from quorum.research.learning.card import CARD, Card, file_sha256, training_software, write_card
+    from quorum.research.learning.data.votes import round_trip_bps
     from quorum.schemas.base import NS_PER_S
 
     cost_bps = max(round_trip_bps(book, each.id) for each in book.instruments)
@@ -120,7 +120,7 @@ def _hit_rates(examples: Examples, periods: Sequence[Period]) -> tuple[Metric, M
     """Return the accuracy of the models in consecutive periods, and that of always predicting a rise."""
     import numpy as np
 
-    from quorum.learning.boost.train import hit_rate
+    from quorum.research.learning.boost.train import hit_rate
 
     rows = slice(periods[0].rows.start, periods[-1].rows.stop)
     predicted = np.concatenate([each.predicted_bps for each in periods])

@@ -12,8 +12,8 @@ import typer
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
-    from quorum.replay.measures.calibration import Calibration
-    from quorum.replay.measures.scorecard import Score
+    from quorum.reports.measures.calibration import Calibration
+    from quorum.reports.measures.scorecard import Score
 
 PIPED_WIDTH = 160
 """Width of a table that is not printed to a terminal, in characters."""
@@ -45,9 +45,9 @@ def calibration(
     import msgspec
 
     from quorum.replay.log import NOT_AUDITABLE
-    from quorum.replay.measures.calibration import calibrations
-    from quorum.replay.measures.scorecard import scorecard
     from quorum.replay.rundir import RunDir
+    from quorum.reports.measures.calibration import calibrations
+    from quorum.reports.measures.scorecard import scorecard
     from quorum.schemas.events.accounting import OutcomeMeasured
 
     read = [RunDir(run) for run in runs]
@@ -73,7 +73,7 @@ def _print(found: dict[str, Calibration], card: list[Score]) -> None:
     from rich.text import Text
 
     from quorum.cli.console import Console
-    from quorum.replay.measures.scorecard import CAUTION, HEADINGS
+    from quorum.reports.measures.scorecard import CAUTION, HEADINGS
     from quorum.schemas.events.accounting import VOTE_NAME
 
     shown = {"the vote" if name == VOTE_NAME else name: one for name, one in found.items()}

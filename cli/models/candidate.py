@@ -12,7 +12,7 @@ from ruamel.yaml import YAML
 from quorum.cli.book.files import build_book, load_book
 from quorum.connectors.files.strictyaml import read_yaml
 from quorum.connectors.files.wholefile import atomic_write
-from quorum.learning.registry import Version
+from quorum.research.learning.registry import Version
 from quorum.schemas.errors import BookError
 
 

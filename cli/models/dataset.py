@@ -11,7 +11,7 @@ import typer
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
-    from quorum.replay.explain.dataset import Manifest
+    from quorum.reports.explain.dataset import Manifest
 
 DEFAULT_SHARE = 0.1
 
@@ -46,7 +46,7 @@ def export(
     Example: quorum models dataset runs/btc --out data/btc --format openai --only correct
     """
     from quorum.cli.span import parse_time
-    from quorum.replay.explain.dataset import export as write
+    from quorum.reports.explain.dataset import export as write
 
     if share is not None and split_at is not None:
         raise ArchiveError("use --validation-share or --split-at, not both")
@@ -57,7 +57,7 @@ def export(
 
 def _print(manifest: Manifest) -> None:
     """Print the number of lines per file, model and label."""
-    from quorum.replay.explain.dataset import LABELS
+    from quorum.reports.explain.dataset import LABELS
 
     sys.stdout.write(f"{'file':<17} {'model':<20}" + "".join(f"{label:>12}" for label in LABELS) + f"{'lines':>9}\n")
     for file in manifest.files:

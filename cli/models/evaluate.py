@@ -13,10 +13,10 @@ from quorum.cli.models.takes import Takes, parse_takes
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from quorum.learning.card import Metric
-    from quorum.learning.data.examples import Kind
-    from quorum.learning.evaluation.evaluate import Evaluation
-    from quorum.learning.evaluation.scores import Table
+    from quorum.research.learning.card import Metric
+    from quorum.research.learning.data.examples import Kind
+    from quorum.research.learning.evaluation.evaluate import Evaluation
+    from quorum.research.learning.evaluation.scores import Table
 
 TITLES = {
     "headline": "Held-out headlines; lead: the first model's macro_f1 minus this voter's",
@@ -56,7 +56,7 @@ def evaluate_and_print(
     import msgspec
 
     from quorum.cli.console import Bar
-    from quorum.learning.evaluation.evaluate import evaluate as measure
+    from quorum.research.learning.evaluation.evaluate import evaluate as measure
 
     with Bar() as bar:
         task = bar.add_task("asking", total=None)

@@ -41,9 +41,9 @@ def data(
     Example: quorum models train data runs/btc --out runs/examples
     """
     from quorum.cli.console import Bar
-    from quorum.learning.data.build import Recipe, build_examples
-    from quorum.learning.data.examples import KINDS, SPLITS
     from quorum.replay import formats
+    from quorum.research.learning.data.build import Recipe, build_examples
+    from quorum.research.learning.data.examples import KINDS, SPLITS
 
     if not runs and not labeled:
         raise BookError("there is nothing to learn from; name a run, or a file with --labeled")

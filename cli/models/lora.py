@@ -14,7 +14,7 @@ from quorum.cli.options import refuse_options
 from quorum.schemas.errors import ArchiveError, BookError
 
 if TYPE_CHECKING:
-    from quorum.learning.lora.settings import Settings
+    from quorum.research.learning.lora.settings import Settings
 
 NO_PROPOSAL = 1
 
@@ -58,7 +58,7 @@ def lora(
 
     Example: quorum models train lora --from smol-3fa9c2d1 --data nightly/examples --out nightly/model
     """
-    from quorum.learning.lora.settings import Settings
+    from quorum.research.learning.lora.settings import Settings
 
     if bool(base) == bool(version):
         raise BookError("give either --base, to train a new model, or --from, to train a version again")
@@ -89,11 +89,11 @@ def lora(
 def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] | None, threads: int | None) -> None:
     """Train with a version's base, settings and seed, and register the result. Exits 1 unless it measures better."""
     from quorum.cli.models.evaluate import evaluate_and_print
-    from quorum.learning import registry as versions
-    from quorum.learning.card import CARD, read_card
-    from quorum.learning.data.examples import read_manifest
-    from quorum.learning.lora.settings import settings_of
-    from quorum.learning.proposal import objection
+    from quorum.research.learning import registry as versions
+    from quorum.research.learning.card import CARD, read_card
+    from quorum.research.learning.data.examples import read_manifest
+    from quorum.research.learning.lora.settings import settings_of
+    from quorum.research.learning.proposal import objection
 
     old, most, digest = versions.version(registry, name), parse_takes(take), read_manifest(data).digest
     if digest == old.card.data_sha256:
@@ -117,11 +117,11 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
 def train_and_print(base: str, data: Path, out: Path, settings: Settings, threads: int | None) -> bool:
     """Train a model with a progress bar. Return whether it has a card."""
     from quorum.cli.console import Bar
-    from quorum.learning.lora.curves import CURVES
-    from quorum.learning.lora.loop import Progress
-    from quorum.learning.lora.serving import MERGED
-    from quorum.learning.lora.settings import best_of
-    from quorum.learning.lora.train import train_lora
+    from quorum.research.learning.lora.curves import CURVES
+    from quorum.research.learning.lora.loop import Progress
+    from quorum.research.learning.lora.serving import MERGED
+    from quorum.research.learning.lora.settings import best_of
+    from quorum.research.learning.lora.train import train_lora
 
     with Bar() as bar:
         task = bar.add_task("training", total=None)
@@ -157,7 +157,7 @@ def quantize(
 
     Example: quorum models train quantize runs/model --to Q4_K_M --out runs/model-q4
     """
-    from quorum.learning.lora.serving import quantize as write
+    from quorum.research.learning.lora.serving import quantize as write
 
     path = out / write(model, out, to).file
     sys.stdout.write(f"{path}: {path.stat().st_size / 1e6:,.0f} MB\n")

@@ -16,8 +16,8 @@ from quorum.cli.span import parse_span, parse_time
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.experiments.recall.conclusion import Conclusion
-    from quorum.experiments.recall.measure import ClosedBook, Edges
+    from quorum.research.recall.conclusion import Conclusion
+    from quorum.research.recall.measure import ClosedBook, Edges
     from quorum.schemas.book.book import Book
 
 
@@ -48,13 +48,13 @@ def memory_test(
     """
     from quorum.cli.backtest.progress import replay_progress
     from quorum.cli.book.files import archive_of, load_book
-    from quorum.experiments.recall import asking
-    from quorum.experiments.recall.arms import Design, plan_of
-    from quorum.experiments.recall.conclusion import conclude
-    from quorum.experiments.recall.history import read_history
-    from quorum.experiments.recall.measure import measure
     from quorum.replay.cassette.find import Span
     from quorum.replay.collector import gc_paused
+    from quorum.research.recall import asking
+    from quorum.research.recall.arms import Design, plan_of
+    from quorum.research.recall.conclusion import conclude
+    from quorum.research.recall.history import read_history
+    from quorum.research.recall.measure import measure
 
     read = load_book(book, overrides)
     cutoffs = _cutoffs(read, cutoff)

@@ -10,7 +10,7 @@ import typer
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.learning.data.examples import Kind
+    from quorum.research.learning.data.examples import Kind
 
 Takes = Annotated[
     list[str] | None,
@@ -23,7 +23,7 @@ Takes = Annotated[
 
 def parse_takes(takes: Sequence[str] | None) -> dict[Kind, int]:
     """Return the limits by kind. Raises BookError if one is invalid."""
-    from quorum.learning.data.examples import KINDS
+    from quorum.research.learning.data.examples import KINDS
 
     found: dict[Kind, int] = {}
     for take in takes or ():

@@ -13,7 +13,7 @@ from quorum.cli.options import AsJson
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from quorum.replay.report.rollout import Status
+    from quorum.reports.pages.rollout import Status
 
 REGISTRY = typer.Option(help="Folder of the registered versions.", metavar="DIR")
 VERSION = typer.Argument(metavar="VERSION", help="A name that `quorum models list` shows.")
@@ -30,15 +30,15 @@ def add_version(
 
     Example: quorum models register models/smol --name smol
     """
-    from quorum.learning import registry as versions
+    from quorum.research.learning import registry as versions
 
     sys.stdout.write(f"{versions.register(registry, trained, name).name}\n")
 
 
 def print_versions(registry: Path) -> None:
     """Print the versions, oldest first, and check their digests."""
-    from quorum.learning.registry import names, version
     from quorum.replay.formats import day
+    from quorum.research.learning.registry import names, version
 
     for name in names(registry):
         card = version(registry, name).card
@@ -49,8 +49,8 @@ def print_versions(registry: Path) -> None:
 
 def print_version(registry: Path, name: str) -> None:
     """Print a version's digest, data, code, seed and metrics."""
-    from quorum.learning.registry import version
     from quorum.replay.formats import moment
+    from quorum.research.learning.registry import version
 
     card = version(registry, name).card
     facts = {
@@ -81,7 +81,7 @@ def accept(
     Example: quorum models accept smol-3fa9c2d1 btc.yaml --replaces finance
     """
     from quorum.cli.models.candidate import add_candidate
-    from quorum.learning.registry import version
+    from quorum.research.learning.registry import version
 
     add_candidate(book, version(registry, name), replaces)
     sys.stdout.write(
@@ -113,8 +113,8 @@ def status(
 
 
 def _of_run(folder: Path) -> list[Status]:
-    from quorum.replay.report.rollout import read_candidates
     from quorum.replay.rundir import open_run
+    from quorum.reports.pages.rollout import read_candidates
 
     run = open_run(folder)
     return [each.status for each in read_candidates(run, run.book())]
@@ -123,7 +123,7 @@ def _of_run(folder: Path) -> list[Status]:
 def _of_live(name: str) -> list[Status]:
     from quorum.agents.rollout.agent import successor_of
     from quorum.cli.cluster import cluster, loaded_registry, running_book
-    from quorum.replay.report.rollout import Status
+    from quorum.reports.pages.rollout import Status
     from quorum.streams.ops.changes import present_state
 
     kafka = cluster()

@@ -6,7 +6,7 @@ import typer
 
 from quorum.cli.ops.acl import acl
 from quorum.cli.ops.alerts import alerts
-from quorum.cli.ops.drills.commands import drill
+from quorum.cli.ops.drill import drill
 from quorum.cli.ops.letters import letters
 from quorum.cli.ops.mcp import mcp
 from quorum.cli.ops.tokens import key, token

@@ -22,8 +22,8 @@ from quorum.cli.output import json_text
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from quorum.streams.conformance.requirements import Finding
     from quorum.streams.kafka.settings import Kafka
+    from quorum.testkit.conformance.requirements import Finding
 
 BROKEN = 1
 PAUSE_S = 0.5
@@ -52,9 +52,9 @@ def conformance(
     Example: quorum venue conformance examples/btc.yaml --run "quorum ops worker executor"
     """
     from quorum.cli.book.files import load_book
-    from quorum.streams.conformance.player import Settings
-    from quorum.streams.conformance.requirements import judge
-    from quorum.streams.conformance.script import play
+    from quorum.testkit.conformance.player import Settings
+    from quorum.testkit.conformance.requirements import judge
+    from quorum.testkit.conformance.script import play
 
     if run:
         refuse_options(ctx, "--run, which restarts the executor itself", "restart_command")

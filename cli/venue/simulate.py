@@ -42,9 +42,9 @@ def simulate(
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """
-    from quorum.connectors.testvenue.server import serve
-    from quorum.connectors.testvenue.simulation import Simulation
-    from quorum.connectors.testvenue.tws import Gateway
+    from quorum.testkit.venue.server import serve
+    from quorum.testkit.venue.simulation import Simulation
+    from quorum.testkit.venue.tws import Gateway
 
     if not fee_bps + volatility_pct >= 0:
         raise VenueError("--fee-bps and --volatility-pct must be numbers")

@@ -14,10 +14,10 @@ import pyarrow.parquet as pq
 
 from quorum.replay.archive.sources import Input
 from quorum.replay.cassette.gateway import Coverage
-from quorum.replay.measures.prices import PriceSampler
-from quorum.replay.report.earnings import with_kept_earnings
-from quorum.replay.report.outputs import finish
 from quorum.replay.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS
+from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.pages.earnings import with_kept_earnings
+from quorum.reports.pages.outputs import finish
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError
 
@@ -68,7 +68,7 @@ class Stated(msgspec.Struct, kw_only=True):
 def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object]) -> tuple[str, ...]:
     """Rebuild a run's files and return their names. Raises DivergedError if one of them differs.
 
-    `facts` are the arguments of `replay.report.outputs.finish`.
+    `facts` are the arguments of `reports.pages.outputs.finish`.
     """
     made = (*MADE, *(name for name in OPTIONAL if (run_dir / name).is_file()))
     with TemporaryDirectory(prefix="quorum-audit-") as folder:

@@ -22,10 +22,10 @@ from quorum.replay.audit.verdicts import AuditGateway
 from quorum.replay.engine import ARCHIVED, Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
-from quorum.replay.measures.prices import PriceSampler
 from quorum.replay.replayed import Replayed
 from quorum.replay.run import run_facts
 from quorum.replay.rundir import EARNINGS, RunDir
+from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import Event
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE

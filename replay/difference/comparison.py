@@ -13,9 +13,9 @@ import numpy as np
 
 from quorum.replay.difference.align import Difference, align, consequences
 from quorum.replay.log import DECISION_TOPICS, DECISIONS, JOURNAL
-from quorum.replay.report.compare import Compared, Finished, compare
-from quorum.replay.report.figures import downsample
 from quorum.replay.rundir import RunDir
+from quorum.reports.pages.compare import Compared, Finished, compare
+from quorum.reports.pages.figures import downsample
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked

@@ -17,9 +17,9 @@ from quorum.replay.archive.sources import open_archive
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.replayed import Replayed, local_places
-from quorum.replay.report.compare import Finished, input_digests
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
+from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, QuorumError
 
 FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"

@@ -14,8 +14,6 @@ from logging import getLogger
 import msgspec
 from msgspec.structs import replace
 
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -28,6 +26,8 @@ from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import ORDERS
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
 
 log = getLogger("quorum.shadow")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TypeVar
 
-from quorum.replay.explain.finding import Marks, Span
+from quorum.reports.explain.finding import Marks, Span
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.kafka.lag import bounds_of

@@ -28,12 +28,12 @@ from quorum.replay.archive.sources import Archive
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, verdict_id
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.replay.log import FileLog
-from quorum.replay.measures.prices import PriceSampler
-from quorum.replay.report.outputs import finish
-from quorum.replay.report.results import Summary
 from quorum.replay.run import timing
 from quorum.replay.rundir import BOOK, new_run
 from quorum.replay.settings import Progress, Settings
+from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.pages.outputs import finish
+from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.model import model_of, model_sha256

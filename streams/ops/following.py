@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from quorum.replay.formats import moment
 from quorum.replay.log import DERIVED_TOPICS
-from quorum.replay.timeline.reading import add_events
-from quorum.replay.timeline.timeline import BULKY, Timeline
+from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.errors import BookError, KafkaError

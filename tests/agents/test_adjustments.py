@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 
 from quorum.agents.rules import seen
-from quorum.replay.measures.trades import Adjustment, Fill, Ledger
+from quorum.reports.measures.trades import Adjustment, Fill, Ledger
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
 from tests.agents.answers import filled, proposal

@@ -20,15 +20,15 @@ from quorum.replay.archive.sources import open_archive
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
-from quorum.replay.timeline.reading import CHANGED, read_timeline
-from quorum.replay.timeline.state import BookState
+from quorum.reports.timeline.reading import CHANGED, read_timeline
+from quorum.reports.timeline.state import BookState
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import EVENT_TYPES
 from tests.api.serving import serving
-from tests.replay.timeline.truth import assert_equal
+from tests.reports.timeline.truth import assert_equal
 
 
 def get(client: httpx2.Client, book: str, route: str, **params: Any) -> Any:

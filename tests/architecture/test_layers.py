@@ -19,15 +19,15 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     "agents": frozenset({"schemas"}),
     "connectors": frozenset({"schemas"}),
     "strategies": frozenset({"schemas", "agents", "connectors"}),
-    "replay": frozenset({"schemas", "agents", "connectors", "strategies"}),
-    "experiments": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
-    "learning": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "experiments"}),
-    "streams": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
-    "api": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "streams"}),
+    "replay": frozenset({"schemas", "agents", "connectors", "strategies", "reports"}),
+    "reports": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
+    "research": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports", "cli"}),
+    "streams": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports"}),
+    "api": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports", "streams"}),
+    "testkit": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports", "streams", "cli"}),
     "cli": frozenset(
-        {"schemas", "agents", "connectors", "strategies", "replay", "experiments", "learning", "streams", "api"}
+        {"schemas", "agents", "connectors", "strategies", "replay", "reports", "research", "streams", "api", "testkit"}
     ),
-    "research": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "experiments", "cli"}),
 }
 """The layers: for each package, the other packages of the project that it may import."""
 

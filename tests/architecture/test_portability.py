@@ -13,7 +13,7 @@ UNIX_ONLY = re.compile(
 )
 WITH_A_WAY_FOR_WINDOWS = {"api/server.py", "connectors/files/locks.py", "replay/run.py", "strategies/confined.py"}
 NEEDS_UNIX = (
-    "cli/ops/drills/",
+    "testkit/drills/",
     "cli/venue/conformance.py",
     "connectors/feeds/tail.py",
     "connectors/models/own/",  # Python voters and local models

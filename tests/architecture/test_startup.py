@@ -15,12 +15,12 @@ from tests.architecture.tree import ROOT
 
 SLOW = frozenset("jinja2 msgspec nltk numba numpy pandas plotly pyarrow rich textblob yaml".split())
 """Packages that are slow to import."""
-NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "streams"}
+NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "reports", "streams"}
 UNUSED = frozenset(
     """
     aiohttp boto3 confluent_kafka cryptography faust loky nltk numba pandas plotly.graph_objs prometheus_client
     pyarrow.acero pyarrow.dataset unittest
-    agents.indicators api connectors.inspection connectors.models experiments learning replay.audit replay.sweep
+    agents.indicators api connectors.inspection connectors.models replay.audit replay.sweep research testkit
     streams strategies.compile strategies.load strategies.model.predictor
     """.split()
 )

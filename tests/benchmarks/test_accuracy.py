@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from benchmarks.accuracy import SETS, Found, agreed, drawn, readers, together
 from benchmarks.labelled import accuracy, confusion, cut, f1, headlines, macro_f1
-from quorum.learning.data.headlines import FOLDS, fold, is_held_out
+from quorum.research.learning.data.headlines import FOLDS, fold, is_held_out
 from tests.tiers import sampled
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.replay.measures.calibration import calibrations
 from quorum.replay.rundir import RunDir
+from quorum.reports.measures.calibration import calibrations
 from quorum.schemas.events.accounting import OutcomeMeasured
 from tests.cli.commands import quorum, refusal
 from tests.replay.plausible import plausible

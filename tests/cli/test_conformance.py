@@ -10,7 +10,7 @@ import pytest
 
 from quorum.cli.venue.conformance import Supervised, print_findings
 from quorum.schemas.errors import QuorumError
-from quorum.streams.conformance.requirements import judge
+from quorum.testkit.conformance.requirements import judge
 from tests.cli.commands import EXAMPLES, refusal
 from tests.patience import wait_for
 from tests.streams.executors import CancelsWhatIsFilled, Forgets, Honest, Unreadable, played_to

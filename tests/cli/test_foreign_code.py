@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.experiments.matrix.store import FILE, Store
+from quorum.research.matrix.store import FILE, Store
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.strategies.confined import confined
 from tests.cli.commands import EXAMPLES, quorum, refusal

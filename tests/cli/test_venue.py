@@ -15,11 +15,6 @@ from typer.testing import CliRunner, Result
 
 from quorum.agents.executor.state import sealed
 from quorum.cli.main import app
-from quorum.connectors.testvenue.binance.spot import BinanceSpot
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
-from quorum.connectors.testvenue.faults import Faults
-from quorum.connectors.testvenue.server import Response, serve
 from quorum.connectors.venues import credentials
 from quorum.connectors.venues.credentials import Credentials, credentials_of
 from quorum.connectors.venues.opening import ADAPTERS, open_venue
@@ -31,6 +26,11 @@ from quorum.streams.executor.checks import check_holdings, disagreement
 from quorum.streams.executor.worker import require_safe
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
+from quorum.testkit.venue.binance.spot import BinanceSpot
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.faults import Faults
+from quorum.testkit.venue.server import Response, serve
 from tests.connectors.venues.rig import PRICE, SPOT, Rig
 from tests.streams.accounts import KEYS, LIMITS, REAL_BOOK, with_account
 

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.replay.report.compare import Finished
+from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
 from tests.cli.commands import EXAMPLES, refusal

@@ -18,7 +18,7 @@ from benchmarks.labelled import headlines
 from benchmarks.train_voters import LEARNERS, Learner, trained
 from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.linear import BIAS, Weights, probabilities
-from quorum.learning.data.headlines import is_held_out
+from quorum.research.learning.data.headlines import is_held_out
 from tests.connectors.test_finance import SCORES, SIGNS
 
 EACH = pytest.mark.parametrize("learner", LEARNERS.values(), ids=LEARNERS)

@@ -11,8 +11,8 @@ import pytest
 
 pytest.importorskip("lightgbm", reason="LightGBM is not installed; `make crosscheck` has it")
 
-from quorum.learning.boost.train import Examples, hit_rate, walk_forward
-from quorum.learning.card import Metric, read_card
+from quorum.research.learning.boost.train import Examples, hit_rate, walk_forward
+from quorum.research.learning.card import Metric, read_card
 from quorum.schemas.errors import ArchiveError
 from tests.cli.commands import EXAMPLES, quorum, refusal
 

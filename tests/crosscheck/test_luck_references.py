@@ -6,9 +6,9 @@ from math import sqrt
 import numpy as np
 import pytest
 
-from quorum.experiments import splits
-from quorum.experiments.bootstrap import mean_interval
-from quorum.experiments.luck import selection, sharpe
+from quorum.research import splits
+from quorum.research.bootstrap import mean_interval
+from quorum.research.luck import selection, sharpe
 from tests.tiers import sampled
 
 arch, jsharpe, stats, skfolio = (

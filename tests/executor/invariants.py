@@ -8,7 +8,6 @@ from decimal import Decimal
 
 from quorum.agents.rules.money import total
 from quorum.agents.rules.order import SIGN
-from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
@@ -25,6 +24,7 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.venue import TradeReport
+from quorum.testkit.venue.engine import Engine
 from tests.executor.world import PLENTY, World
 
 ZERO = Decimal(0)

@@ -9,9 +9,9 @@ from random import Random
 from typing import Any
 
 from quorum.agents.rules.money import floor_to_step, total
-from quorum.connectors.testvenue.engine import RejectedError
 from quorum.schemas.events.execution import OrderRequested, Side
 from quorum.schemas.venue import Market, Placement
+from quorum.testkit.venue.engine import RejectedError
 from tests.executor.invariants import change_of, is_foreign, owned
 from tests.executor.world import World
 

@@ -17,9 +17,6 @@ from msgspec import json
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Kill
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
-from quorum.connectors.testvenue.faults import FAULTS, Call, Fault, Faults
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.control import BookPaused, ClockTicked, KillSwitchPulled
@@ -29,6 +26,9 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementChanged
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Driver
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.faults import FAULTS, Call, Fault, Faults
 from tests.executor.invariants import OUTSIDERS, check_agreement, check_ownership, is_foreign, is_protected, owned
 from tests.executor.others import Owner, change_rules
 from tests.executor.world import ACCOUNT, KINDS, PLENTY, Clock, KilledError, World, market_of

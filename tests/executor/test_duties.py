@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from quorum.agents.executor import log
 from quorum.agents.executor.state import sealed
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import compare
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import BTC, ETH
 from tests.executor.world import ACCOUNT, KINDS, Clock, World, market_of
 

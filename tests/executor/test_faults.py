@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.testvenue.faults import Fault
 from quorum.schemas.events.execution import (
     FundingPaid,
     OrderCanceled,
@@ -20,6 +19,7 @@ from quorum.schemas.events.execution import (
 )
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
+from quorum.testkit.venue.faults import Fault
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS, TIERED
 from tests.executor.invariants import check_agreement, is_protected, owned

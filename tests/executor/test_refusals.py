@@ -6,10 +6,10 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import Refusal
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
 from tests.executor.test_duties import Case
 from tests.executor.world import ACCOUNT, Clock, World, market_of
 

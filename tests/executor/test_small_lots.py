@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderCanceled, OrderRequested, PositionAdjusted
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import OrderReport, Placement, Refusal
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import BTC
 from tests.executor.invariants import check_agreement
 from tests.executor.world import ACCOUNT, Clock, World, market_of

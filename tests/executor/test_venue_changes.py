@@ -11,8 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Kill
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled, WriteOffRequested
@@ -20,6 +18,8 @@ from quorum.schemas.events.execution import OrderRejected, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
 from quorum.schemas.venue import Placement, Quote
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import BTC, ETH
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS

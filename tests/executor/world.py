@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Request
 from quorum.agents.pipeline import Desk
-from quorum.connectors.testvenue.engine import Engine
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.account import Account
@@ -20,6 +19,7 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
 from quorum.streams.executor.driver import Driver
+from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import T0, make_book
 from tests.agents.scene import all_of
 

@@ -17,14 +17,14 @@ from quorum.cli.book.files import load_book
 from quorum.connectors.query.database import run_database
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.explain.dataset import read_examples
-from quorum.replay.explain.evidence import explain
-from quorum.replay.explain.finding import RunFinder
-from quorum.replay.explain.why import order_or_verdict, why_verdict
-from quorum.replay.measures.calibration import calibrations
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
+from quorum.reports.explain.dataset import read_examples
+from quorum.reports.explain.evidence import explain
+from quorum.reports.explain.finding import RunFinder
+from quorum.reports.explain.why import order_or_verdict, why_verdict
+from quorum.reports.measures.calibration import calibrations
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured

@@ -13,9 +13,9 @@ from confluent_kafka.admin import AdminClient
 
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
-from quorum.replay.report.results import Summary
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
+from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.streams.kafka.admin import create_topics, delete_topics

@@ -21,11 +21,11 @@ from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.streams.conformance.player import Settings
-from quorum.streams.conformance.requirements import judge
-from quorum.streams.conformance.script import play
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
+from quorum.testkit.conformance.player import Settings
+from quorum.testkit.conformance.requirements import judge
+from quorum.testkit.conformance.script import play
 from tests.integration.session import ROOT, write_live_book
 from tests.integration.venues import as_desk
 from tests.patience import PATIENCE_S

@@ -16,17 +16,17 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.ops.drills.incidents import DRILLS
 from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.settings import Kafka
-from tests.cli.drills import REMEDIES
+from quorum.testkit.drills.incidents import DRILLS
 from tests.integration.session import ROOT, settings_of
 from tests.patience import PATIENCE_S, is_reached
+from tests.testkit.drills import REMEDIES
 
 pytestmark = pytest.mark.nightly
 
 CHOSEN = os.environ.get("QUORUM_DRILLS", "stopped-book")
-AT_ONCE = "from quorum.cli.ops.drills import running; running.SETTLE_S = 0; from quorum.cli.main import run; run()"
+AT_ONCE = "from quorum.testkit.drills import running; running.SETTLE_S = 0; from quorum.cli.main import run; run()"
 REAL_KEY = "QUORUM_VENUE_BINANCE_KEY"
 
 

@@ -17,7 +17,7 @@ from quorum.streams.ops import following
 from quorum.streams.ops.following import Follower
 from tests.integration.test_status import wait_for_leaders
 from tests.patience import PATIENCE_S
-from tests.replay.timeline.test_state import filled
+from tests.reports.timeline.test_state import filled
 from tests.simulation.changing import SimulatedRun
 from tests.simulation.test_changing import run_of
 

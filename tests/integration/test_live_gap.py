@@ -13,8 +13,8 @@ import pytest
 
 from quorum.agents.rules.money import exact
 from quorum.cli.book.files import load_book
-from quorum.experiments.gap.chain import split_gap
 from quorum.replay.rundir import RunDir
+from quorum.research.gap.chain import split_gap
 from quorum.schemas.base import market_id
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.schemas.events.execution import OrderFilled
@@ -22,10 +22,10 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.export import export
 from tests.cli.commands import quorum
-from tests.experiments.gap.planted import command
 from tests.integration.session import Session
 from tests.integration.venues import NO_BACKLOG
 from tests.replay.archives import BTC, Row, archive, trade
+from tests.research.gap.planted import command
 
 pytestmark = pytest.mark.nightly
 

@@ -25,7 +25,6 @@ from msgspec.structs import replace
 
 from deploy.kafka.broker import Broker, free_port
 from deploy.terraform.rotation import rotate
-from quorum.connectors.testvenue.server import serve
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import encode
@@ -54,6 +53,7 @@ from quorum.streams.kafka.wire import key_of
 from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.overview import Watcher
+from quorum.testkit.venue.server import serve
 from tests.cli.commands import CommandResult, quorum
 from tests.connectors.receivers import HttpReceiver, running
 from tests.connectors.venues.rig import SPOT

@@ -17,8 +17,6 @@ import yaml
 from confluent_kafka import Producer
 from msgspec.structs import replace
 
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, ReplacedError
@@ -35,6 +33,8 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring.health import Health
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
 from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.venues import as_desk, trading
 from tests.patience import PATIENCE_S, wait_for

@@ -15,10 +15,6 @@ import yaml
 
 from quorum.cli.book.files import load_book
 from quorum.cli.live.control import envelope
-from quorum.connectors.testvenue.binance.spot import BinanceSpot
-from quorum.connectors.testvenue.engine import Engine
-from quorum.connectors.testvenue.faults import Faults
-from quorum.connectors.testvenue.server import Request, Response, serve
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.events.control import TradeRequested
@@ -29,6 +25,10 @@ from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.venue import Market
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
+from quorum.testkit.venue.binance.spot import BinanceSpot
+from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.faults import Faults
+from quorum.testkit.venue.server import Request, Response, serve
 from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.session import Session
 from tests.streams.accounts import KEYS, REAL_BOOK

@@ -13,9 +13,9 @@ from benchmarks.stubmodel import StubModel
 from quorum.replay.cassette.find import Span, record_span
 from quorum.replay.cassette.gateway import Asked
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.report.results import Summary
 from quorum.replay.run import Run
 from quorum.replay.settings import Reached, Settings
+from quorum.reports.pages.results import Summary
 from quorum.schemas.book.book import (
     AnalystSettings,
     Book,

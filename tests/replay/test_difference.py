@@ -14,11 +14,11 @@ from quorum.cli.book.files import load_book, read_settings
 from quorum.replay.difference.changes import Change, changeable, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.difference.whatif import replay_changed
-from quorum.replay.report.compare import Finished
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import book_with
+from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from tests.cli.commands import EXAMPLES, quorum

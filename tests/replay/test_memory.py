@@ -18,9 +18,9 @@ from quorum.replay.cassette import ask
 from quorum.replay.cassette.ahead import ask_ahead
 from quorum.replay.cassette.gateway import ReplayGateway, failed
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.explain.evidence import explain
 from quorum.replay.rundir import RunDir
 from quorum.replay.sweep import Setting, Sources, ask_models, sweep
+from quorum.reports.explain.evidence import explain
 from quorum.schemas.book.book import AnalystSettings, StrategySettings
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import QuorumError

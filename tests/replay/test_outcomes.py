@@ -15,8 +15,8 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import MemoryLog
-from quorum.replay.measures.scorecard import scorecard
 from quorum.replay.rundir import RunDir
+from quorum.reports.measures.scorecard import scorecard
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored

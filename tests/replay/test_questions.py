@@ -31,10 +31,10 @@ from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import LogMode, MemoryLog, NoLog
-from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import Sources, book_with, settings_of, sweep
+from quorum.reports.pages.results import Summary, Unlogged
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import (
     AnalystSettings,

@@ -18,9 +18,9 @@ from quorum.replay.cassette.files import read_cassette
 from quorum.replay.cassette.find import Span, estimate
 from quorum.replay.cassette.gateway import Coverage, NotRecordedError
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.report.results import Summary
 from quorum.replay.rundir import RunDir
 from quorum.replay.sweep import SharedData, Sources, ask_models, book_with, settings_of
+from quorum.reports.pages.results import Summary
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.verdicts import (

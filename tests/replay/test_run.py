@@ -23,11 +23,11 @@ from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import FileLog, LogMode
-from quorum.replay.report.results import Summary, Unlogged
 from quorum.replay.run import Run
 from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import SharedData, Sources
+from quorum.reports.pages.results import Summary, Unlogged
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged

@@ -9,13 +9,13 @@ import msgspec
 import pytest
 import yaml
 
-from quorum.replay.measures.comparison import ranked, without_effect
-from quorum.replay.measures.standstill import Stop
-from quorum.replay.measures.unused import SettingsWatch
-from quorum.replay.report.results import Summary
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings as RunSettings
 from quorum.replay.sweep import Outcome, Sources, book_with, settings_of, sweep
+from quorum.reports.measures.comparison import ranked, without_effect
+from quorum.reports.measures.standstill import Stop
+from quorum.reports.measures.unused import SettingsWatch
+from quorum.reports.pages.results import Summary
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeProposed
 from tests.replay.fake_run import book_of

@@ -6,10 +6,10 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.testvenue.server import Dialect
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
+from quorum.testkit.venue.server import Dialect
 
 LIMITS = dict.fromkeys(("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 10**6)
 KEYS = {"QUORUM_VENUE_BINANCE_KEY": Dialect.key, "QUORUM_VENUE_BINANCE_SECRET": Dialect.secret}

@@ -22,11 +22,11 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
-from quorum.streams.conformance.played import Played, Reply, read_reply
-from quorum.streams.conformance.player import Settings
-from quorum.streams.conformance.script import play_on
-from quorum.streams.conformance.stage import QUOTE_EVERY_S, Stage
 from quorum.streams.kafka.letters import Record
+from quorum.testkit.conformance.played import Played, Reply, read_reply
+from quorum.testkit.conformance.player import Settings
+from quorum.testkit.conformance.script import play_on
+from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
 from tests.replay.market import book_of
 
 BOOK = msgspec.structs.replace(book_of(instruments=1), name="kit")

@@ -19,7 +19,6 @@ from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import Store
-from quorum.connectors.testvenue.engine import Engine
 from quorum.replay.log import DERIVED_TOPICS
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -37,6 +36,7 @@ from quorum.streams.kafka import wire
 from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.lake.restore import record_of
 from quorum.streams.paper.account import PaperBook
+from quorum.testkit.venue.engine import Engine
 from tests.executor.invariants import check_lives, check_placements
 from tests.simulation.checker import violations
 from tests.system.kafka.broker import Broker

@@ -12,9 +12,6 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import CallError, Reply
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
-from quorum.connectors.testvenue.faults import FAULTS, Call, Faults
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import encode
@@ -25,6 +22,9 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.schemas.wire import headers_of, key_of
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.faults import FAULTS, Call, Faults
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import Kernel
 from tests.system.plan import BTC, Plan

@@ -14,13 +14,13 @@ from hashlib import blake2b
 from typing import cast
 
 from quorum.connectors.models import provider_of
-from quorum.connectors.testvenue.engine import Engine
-from quorum.connectors.testvenue.faults import Faults
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
 from quorum.streams.kafka import wire
 from quorum.streams.live import DeskPart
 from quorum.streams.monitoring.logs import extra_fields
+from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.faults import Faults
 from tests.system.checks import BookChecks, Missing, Topics, check_lake, lake_is_behind
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import START, Kernel, Task, ViolationError

@@ -14,25 +14,25 @@ from msgspec.structs import replace
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short import VOTES, short_prompt
-from quorum.learning.card import read_card
-from quorum.learning.data.examples import SPLITS, Example, Manifest, write_examples
-from quorum.learning.lora.settings import Settings, best_of
 from quorum.replay.log import JOURNAL
 from quorum.replay.rundir import RunDir
+from quorum.research.learning.card import read_card
+from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
+from quorum.research.learning.lora.settings import Settings, best_of
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictGiven
 from tests.cli.commands import SESSION, CommandResult, quorum, refusal
 from tests.connectors.models.asking import question
-from tests.learning.examples import example
+from tests.research.learning.examples import example
 
 torch = pytest.importorskip("torch", reason="TRAINING IS NOT TESTED HERE: `make training` builds its environment")
 
 import tokenizers  # noqa: E402 - installed with torch, like the next
 import transformers  # noqa: E402
 
-from quorum.learning.lora.loop import Progress  # noqa: E402
-from quorum.learning.lora.train import Result, train_lora  # noqa: E402
+from quorum.research.learning.lora.loop import Progress  # noqa: E402
+from quorum.research.learning.lora.train import Result, train_lora  # noqa: E402
 
 WORDS: dict[Action, str] = {"BUY": "soars", "SELL": "slumps", "HOLD": "meets"}
 SETTINGS = Settings(learning_rate=0.003, check_every=10, epochs=2)

@@ -11,8 +11,8 @@ import msgspec
 from quorum.connectors.lake.kept import KafkaRecord
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.opening import open_store
-from quorum.connectors.testvenue.server import Request
 from quorum.streams.lake.restore import records_in
+from quorum.testkit.venue.server import Request
 
 ROOT = Path(__file__).parents[2]
 RECORDINGS = ROOT / "tests" / "golden" / "releases"

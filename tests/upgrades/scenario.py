@@ -22,7 +22,6 @@ from quorum.cli.book.files import load_book
 from quorum.cli.live.control import envelope
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.opening import open_store
-from quorum.connectors.testvenue.server import Request, Response, serve
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
@@ -37,6 +36,7 @@ from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.export import export
+from quorum.testkit.venue.server import Request, Response, serve
 from tests.agents.builders import BTC, ETH, TRADING_RULES, bar, news
 from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.lakes import PLACES, behind

@@ -17,8 +17,8 @@ from quorum.api.predictions.cache import Derived
 from quorum.api.predictions.feed import Feed
 from quorum.api.predictions.symbols import find_subject
 from quorum.api.sources import Sources
-from quorum.replay.timeline.reading import read_timeline
-from quorum.replay.timeline.timeline import Timeline
+from quorum.reports.timeline.reading import read_timeline
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven

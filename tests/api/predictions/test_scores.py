@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.api.predictions.columns import columns_of
 from quorum.api.predictions.export import scores_csv
 from quorum.api.predictions.scores import ModelScores, ScoreFilter, score_models
-from quorum.replay.measures.intervals import effective_size, wilson
+from quorum.reports.measures.intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven

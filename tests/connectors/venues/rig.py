@@ -10,12 +10,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.connectors.testvenue.direct import DirectVenue
-from quorum.connectors.testvenue.engine import Engine
-from quorum.connectors.testvenue.faults import Faults
-from quorum.connectors.testvenue.metatrader import MetaTrader
-from quorum.connectors.testvenue.server import Dialect, serve
-from quorum.connectors.testvenue.tws import Gateway
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.ib import IbVenue
@@ -25,6 +19,12 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.account import Account, IbContract
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
+from quorum.testkit.venue.faults import Faults
+from quorum.testkit.venue.metatrader import MetaTrader
+from quorum.testkit.venue.server import Dialect, serve
+from quorum.testkit.venue.tws import Gateway
 
 PRICE = Decimal(5000)
 SPOT = Market(

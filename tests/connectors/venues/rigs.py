@@ -8,14 +8,14 @@ from functools import partial
 
 import pytest
 
-from quorum.connectors.testvenue.binance.futures import BinanceFutures
-from quorum.connectors.testvenue.binance.spot import BinanceSpot
-from quorum.connectors.testvenue.coinbase import Coinbase
-from quorum.connectors.testvenue.kraken import Kraken
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
 from quorum.connectors.venues.ccxt_coinbase import CoinbaseVenue
 from quorum.connectors.venues.ccxt_kraken import KrakenVenue
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
+from quorum.testkit.venue.binance.futures import BinanceFutures
+from quorum.testkit.venue.binance.spot import BinanceSpot
+from quorum.testkit.venue.coinbase import Coinbase
+from quorum.testkit.venue.kraken import Kraken
 from tests.connectors.venues.rig import (
     CFD,
     DOLLAR_SPOT,

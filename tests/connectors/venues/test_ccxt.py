@@ -14,12 +14,12 @@ import msgspec
 import pytest
 import requests
 
-from quorum.connectors.testvenue.server import Response
 from quorum.connectors.venues import ccxt_binance
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
+from quorum.testkit.venue.server import Response
 from tests.connectors.venues.rig import Rig, account_at
 from tests.connectors.venues.rigs import RIGS
 

@@ -8,9 +8,9 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.connectors.testvenue.faults import Fault
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Refusal
+from quorum.testkit.venue.faults import Fault
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS, TIERED
 

@@ -10,11 +10,11 @@ import pytest
 from ib_async import IB, Client, LimitOrder, Stock
 from msgspec.structs import replace
 
-from quorum.connectors.testvenue.faults import Faults
-from quorum.connectors.testvenue.tws import Gateway
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.placements import DifferenceFound
+from quorum.testkit.venue.faults import Faults
+from quorum.testkit.venue.tws import Gateway
 from tests.connectors.venues.rig import FUTURE, STOCK, Rig, engine_of, ib_rig
 from tests.executor.world import World
 

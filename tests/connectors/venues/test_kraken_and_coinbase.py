@@ -9,10 +9,10 @@ from typing import Any, cast
 import ccxt
 import pytest
 
-from quorum.connectors.testvenue.server import Response
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
+from quorum.testkit.venue.server import Response
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
 

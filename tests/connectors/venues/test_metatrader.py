@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from quorum.connectors.testvenue.metatrader import FUNCTIONS, LOGIN, OFFSET_S
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
@@ -23,6 +22,7 @@ from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import DifferenceFound
+from quorum.testkit.venue.metatrader import FUNCTIONS, LOGIN, OFFSET_S
 from tests.architecture.tree import ROOT
 from tests.connectors.venues.rig import CFD, Rig, account_at, metatrader_rig
 from tests.executor.world import World
@@ -67,8 +67,8 @@ def test_a_trade_is_not_booked_again_when_summer_time_ends(rig: Rig, monkeypatch
     def server_ms(at: int) -> int:
         return at // NS_PER_MS + 1000 * (OFFSET_S if at < changed_at else OFFSET_S - 3600)
 
-    monkeypatch.setattr("quorum.connectors.testvenue.metatrader.OFFSET_S", OFFSET_S - 3600)
-    monkeypatch.setattr("quorum.connectors.testvenue.metatrader._server_ms", server_ms)
+    monkeypatch.setattr("quorum.testkit.venue.metatrader.OFFSET_S", OFFSET_S - 3600)
+    monkeypatch.setattr("quorum.testkit.venue.metatrader._server_ms", server_ms)
     world.run(180, 30)
     assert [str(fill.quantity.normalize()) for fill in world.written(OrderFilled)] == ["2"]
     assert not world.written(DifferenceFound)

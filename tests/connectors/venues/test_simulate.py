@@ -18,12 +18,12 @@ import yaml
 from quorum.cli.venue.simulate import simulate
 from quorum.connectors.feeds.exchange import Exchange
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.testvenue.faults import FAULTS
-from quorum.connectors.testvenue.server import Request, serve
-from quorum.connectors.testvenue.simulation import DIALECTS, Simulation
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.testkit.venue.faults import FAULTS
+from quorum.testkit.venue.server import Request, serve
+from quorum.testkit.venue.simulation import DIALECTS, Simulation
 from tests.architecture.tree import ROOT
 from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from quorum.replay.archive.sources import open_archive
 from quorum.replay.rundir import RunDir
-from quorum.replay.timeline.reading import read_timeline
+from quorum.reports.timeline.reading import read_timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import FundingPaid, OrderFilled

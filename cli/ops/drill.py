@@ -1,0 +1,68 @@
+"""`quorum ops drill`: starts a drill, and talks to the running one from the operator's shell."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Annotated
+
+import typer
+
+from quorum.cli.cluster import DRILL_ADDRESS
+from quorum.schemas.errors import QuorumError
+
+VERBS = ("done", "services", "start", "stop", "restart")
+
+
+def drill(
+    name: Annotated[str, typer.Argument(metavar="[NAME]", help="A drill; omit it to list them.")] = "",
+    services: Annotated[list[str] | None, typer.Argument(metavar="[SERVICE]...", help="Default: all.")] = None,
+) -> None:
+    """Practise a page of the runbook on a staged incident.
+
+    Runs a book with play money on the Kafka at QUORUM_KAFKA_BOOTSTRAP, in a namespace and a folder of its own, breaks
+    something, and shows the alert. You repair it in a second shell with the ordinary commands. The log decides whether
+    you have passed. Ctrl-C gives up; either way the drill removes what it created. Exits with 1 unless you pass.
+
+    In the second shell, `quorum ops drill done` asks for the grade. `services`, `start`, `stop` and `restart` in place
+    of `done` stand in for systemctl, docker compose or kubectl.
+
+    Example: quorum ops drill stopped-book
+
+    Example: quorum ops drill restart desk
+    """
+    if name in VERBS:
+        _ask(name, services or [])
+        return
+    from quorum.testkit.drills.incidents import DRILLS
+
+    if not name:
+        sys.stdout.writelines(f"{each:18}docs/runbook/{each}.md\n" for each in DRILLS)
+    elif name not in DRILLS or services:
+        raise QuorumError(
+            f"there is no drill {' '.join([name, *(services or ())])!r}; choose one of {', '.join(DRILLS)}"
+        )
+    else:
+        from quorum.testkit.drills.running import run_drill
+
+        raise typer.Exit(0 if run_drill(name, DRILLS[name]) else 1)
+
+
+def _ask(verb: str, services: list[str]) -> None:
+    """Pass a request to the running drill, print its answer, and exit with its code."""
+    import json
+    from urllib.request import ProxyHandler, build_opener
+
+    if DRILL_ADDRESS not in os.environ:
+        raise QuorumError("this shell is in no drill; run the line that `quorum ops drill NAME` has printed")
+    try:
+        with build_opener(ProxyHandler({})).open(
+            f"{os.environ[DRILL_ADDRESS]}/{verb}", json.dumps(services).encode()
+        ) as reply:
+            code, text = json.load(reply)
+    except OSError:
+        raise QuorumError("the drill has ended; close this shell, which still points at its namespace") from None
+    if code == QuorumError.exit_code:
+        raise QuorumError(text)
+    sys.stdout.write(f"{text}\n")
+    raise typer.Exit(code)

@@ -1,0 +1,262 @@
+"""Finds what a run's markets do that a replay does not model, and says so for each instrument.
+
+A replay knows one currency, no corporate actions and no cost of borrowing, and it takes a daily bar to last from
+midnight to midnight. Most of that is right for crypto, so most checks apply only to markets that close.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.calendar import Calendar, calendars, weekday_of
+from quorum.agents.frame import Floats, Ints
+from quorum.replay import formats
+from quorum.reports.measures.markets.holdings import Holdings
+from quorum.reports.measures.standstill import TradingWatch
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.schemas.book.book import Book, Instrument
+
+Noted = Mapping[str, Mapping[str, list[int]]]
+"""What imports have noted, by instrument; see `Report.unmodeled`."""
+HOUR_NS = 60 * NS_PER_MIN
+SATURDAY, SUNDAY = 5, 6
+BORROW_RATE = 0.03
+"""A yearly fee for borrowing, to show the size of what is missing."""
+NOTABLE_SHARE = 0.001
+"""Share of the starting cash from which that fee is worth a caveat in any market."""
+LONGEST_CLOSE_NS = 10 * NS_PER_DAY
+"""No market's holidays last longer."""
+LONG_HOLD_NS = 30 * NS_PER_DAY
+"""Time in a position from which dividends or interest are likely to matter."""
+SPLIT_TOLERANCE = 0.06
+"""How far the ordinary move of a day may take a price from the ratio of a split."""
+LARGEST_USUAL_MOVE = 1.75
+"""Ratio of prices up to which the move of a week or a month is no sign of a split."""
+MAX_NAMED = 3
+_DAYS_OR_WEEKS = re.compile(r"""["']\d+[dw]["']""")
+_NO_PRICES = np.empty(0, np.int64), np.empty(0)
+
+
+class _Market(NamedTuple):
+    """One instrument in a run, with its sampled prices. Times are in ns."""
+
+    book: Book
+    instrument: Instrument
+    calendar: Calendar | None
+    at: Ints
+    prices: Floats
+    holdings: Holdings
+    noted: Mapping[str, list[int]]
+    end: int
+    most_at: Ints
+    """Times of the instrument with the most prices."""
+
+    @property
+    def bar_ns(self) -> int:
+        return self.book.features.bar_s * NS_PER_S
+
+    @property
+    def step_ns(self) -> int:
+        """Time from one sample to the next while the market is open."""
+        return max(self.bar_ns, self.book.mark_every_min * NS_PER_MIN)
+
+    @property
+    def closes(self) -> bool:
+        """Whether the market closes: the book says so, or the prices leave out every Saturday or every Sunday."""
+        if self.calendar is not None or self.book.periods_per_year != 365:  # noqa: PLR2004 - the book's own constant
+            return True
+        days = (self.at - 1) // NS_PER_DAY
+        missing = set((np.arange(days[0], min(days[-1], days[0] + 7)) + 3) % 7) - set(np.unique((days + 3) % 7))
+        return self.step_ns <= NS_PER_DAY and not missing.isdisjoint((SATURDAY, SUNDAY))
+
+    @property
+    def has_long_bars(self) -> bool:
+        """Whether the archive itself has bars of a day or more. Otherwise its first day has two samples."""
+        return self.bar_ns >= NS_PER_DAY and bool((np.diff(self.at) > NS_PER_DAY - 2 * HOUR_NS).all())
+
+
+def unmodeled(
+    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
+) -> dict[str, str]:
+    """Return a sentence for each kind of fault that a run has, by the name of its kind."""
+    end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
+    most_at = max((at for at, _ in prices.values()), key=len, default=_NO_PRICES[0])
+    found: dict[str, dict[str, str]] = {}
+    for instrument, calendar in zip(book.instruments, calendars(book), strict=True) if end else ():
+        name = instrument.id
+        at, price = prices.get(name, _NO_PRICES)
+        market = _Market(book, instrument, calendar, at, price, watch.holdings[name], noted.get(name, {}), end, most_at)
+        for kind, detail in _faults(market):
+            found.setdefault(kind, {})[name] = detail
+    return {kind: f"{_listed(found[kind])}: {text}." for kind, text in _CONSEQUENCES.items() if kind in found}
+
+
+_CONSEQUENCES = {
+    "ahead": (
+        "orders inside a daily bar filled at its close, although the market may have closed before them, so this run"
+        " can look ahead; set analysts.on_news to false and every_min to 1440, or use intraday bars"
+    ),
+    "after": (
+        "orders inside the last bar of a session filled at its close, although the market may have closed before them,"
+        " so this run can look ahead; set risk.hours"
+    ),
+    "late": "a delay made orders miss the open of a daily bar, and fill at its close; use no latency, or intraday bars",
+    "offset": (
+        "the bars close on other days than those of another instrument, which cuts each return in two and makes"
+        " volatility and Sharpe ratio wrong; import bars with the same dates"
+    ),
+    "split": "the price jumps as in a split, which a replay takes for a gain or a loss; import adjusted prices",
+    "dividends": (
+        "the imported file shows dividends or splits, which a replay does not book, for buy and hold either; the result"
+        " is wrong unless open, high, low and close are all adjusted"
+    ),
+    "carry": "positions earned and paid no dividends or interest; the result is wrong unless the prices include them",
+    "negative": "the import dropped prices below zero, so no stop, mark or breaker saw them",
+    "skipped": "the book skipped bars that overlap the one before; import them with a shorter --interval, such as 28d",
+    "stuck": (
+        "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"
+        " closed; see the volume and venue.max_volume_pct"
+    ),
+    "ended": (
+        "the prices end before the run does, and no delisting is simulated; a position keeps its last price and its"
+        " share of the limits, and a rule that compares instruments decides a bar late"
+    ),
+    "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
+    "borrowed": f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost",
+    "untraded": "never traded, although buy and hold has an equal share of the cash in it",
+    "expired": "entries expired while the market was closed; raise risk.max_price_age_s above the longest close",
+    "early": "a position stayed open over an early close, which a rule cannot see and no setting flattens before",
+    "days": "days and weeks were cut at midnight UTC, in the middle of a session, so they are not the market's own",
+}
+
+
+def _listed(details: Mapping[str, str]) -> str:
+    """Name every instrument, the first few with their details."""
+    return ", ".join(
+        f"{name} ({detail})" if detail and n < MAX_NAMED else name for n, (name, detail) in enumerate(details.items())
+    )
+
+
+def _faults(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield the kinds of fault of one instrument, each with a detail."""
+    if len(market.book.instruments) > 1 and not market.holdings.held and (why := _why_untraded(market)):
+        yield "untraded", why
+    if not len(market.at):
+        return
+    closes = market.closes
+    yield from _of_prices(market)
+    yield from _of_long_bars(market, closes=closes)
+    if market.instrument.kind == "spot":
+        yield from _of_borrowing(market, closes=closes)
+        yield from _of_actions(market, closes=closes)
+    if closes:
+        yield from _of_sessions(market)
+
+
+def _why_untraded(market: _Market) -> str:
+    """Return what kept the book from an instrument; empty if it may just not have wanted it."""
+    if not len(market.at):
+        return "the archive has no prices of it"
+    if market.holdings.approved_at:
+        return "no order was filled; check its volume"
+    if market.holdings.refused:
+        return f"its entries were refused: {market.holdings.refused.most_common(1)[0][0]}"
+    is_coarse = len(market.at) > 1 and np.diff(market.at).min() >= 2 * market.step_ns
+    return "its prices are further apart than features.bar_s" if is_coarse else ""
+
+
+def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield what the imports have noted, and where prices are missing."""
+    for kind, name in (("dividends", "dividends"), ("negative", "negative prices"), ("skipped", "skipped bars")):
+        if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
+            yield kind, _days(times)
+    pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
+    usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
+    if market.end - last > usual and (holdings.was_held(last) or market.instrument.kind != "future"):
+        yield "ended", _days([last]) + ", with a position open" * holdings.was_held(last)
+    if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
+        yield "stuck", f"since {_days([holdings.exit_at])}"
+    holes = market.at[:-1][pauses > max(LONGEST_CLOSE_NS, 3 * market.step_ns)].tolist()
+    if held := [each for each in holes if holdings.was_held(each)]:
+        yield "hole", f"after {_days(held)}"
+
+
+def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
+    """Yield orders that reached the venue while a daily bar was forming, and longer bars that are out of step."""
+    if not market.has_long_bars:
+        return
+    shared = market.at[(market.most_at[0] < market.at) & (market.at < market.most_at[-1])]
+    is_in_step = np.isin((shared - 1) // NS_PER_DAY, (market.most_at - 1) // NS_PER_DAY)
+    if market.bar_ns > NS_PER_DAY and 2 * np.count_nonzero(is_in_step) < len(shared):
+        yield "offset", ""
+    arrived = np.array(market.holdings.approved_at, np.int64) + market.book.venue.latency_ms * NS_PER_MS
+    arrived = arrived[arrived < market.at[-1]]
+    following = market.at.searchsorted(arrived, "right")
+    into = arrived - np.maximum(market.at[following] - market.bar_ns, market.at[np.maximum(following - 1, 0)])
+    if closes and (ahead := arrived[into > HOUR_NS].tolist()):
+        yield "ahead", _days(ahead)
+    if late := arrived[(into > 0) & (into <= HOUR_NS)].tolist():
+        yield "late", _days(late)
+
+
+def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
+    shorts = [(min(each.until, market.end), each) for each in market.holdings.held if each.cost < 0]
+    owed = sum(-each.cost * (until - each.since) for until, each in shorts) * float(market.instrument.multiplier)
+    fee = BORROW_RATE * owed / (365 * NS_PER_DAY)
+    is_overnight = any(until // NS_PER_DAY > each.since // NS_PER_DAY for until, each in shorts)
+    if (closes and is_overnight) or fee >= NOTABLE_SHARE * float(market.book.cash):
+        yield "borrowed", f"{fee:,.2f} {market.book.currency}"
+
+
+def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
+    """Yield the signs of splits, and long positions about whose dividends the import knew nothing."""
+    moves = market.prices[1:] / market.prices[:-1]
+    ratios = np.maximum(moves, 1 / moves)
+    nearest = np.maximum(np.where(ratios < 3, np.round(2 * ratios) / 2, np.round(ratios)), 1.5)  # noqa: PLR2004
+    least = 1 if closes else LARGEST_USUAL_MOVE
+    jumps = market.at[1:][(np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE) & (ratios > least)].tolist()
+    gaps = [each for each in market.noted.get("splits", ()) if market.at[0] < each]
+    by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
+    if by_day and (closes or market.bar_ns > NS_PER_DAY):  # weeks and months do not show whether a market closes
+        yield "split", _days(list(by_day.values()))
+    held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held)
+    if closes and held_ns >= LONG_HOLD_NS and "dividends" not in market.noted:
+        yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
+
+
+def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield where the book ignored that the market closes, or when."""
+    at, calendar, rule = market.at, market.calendar, market.book.strategy.rule
+    expired = np.array([each for each in market.holdings.expired_at if at[0] < each < at[-1]], np.int64)
+    following = at.searchsorted(expired)
+    if closed := expired[at[following] - at[following - 1] > 1.5 * market.step_ns].tolist():
+        yield "expired", _days(closed)
+    if market.has_long_bars:
+        return
+    if calendar is None and (after := _in_last_bars(market)):
+        yield "after", _days(after)
+    early = [each for each in (calendar.early_closes() if calendar else ()) if each < market.end]
+    if held := [each for each in early if market.holdings.was_held(each)]:
+        yield "early", _days(held)
+    if market.bar_ns >= NS_PER_DAY or (not isinstance(rule, str) and _DAYS_OR_WEEKS.search(rule.source)):
+        days = np.unique((at - 1) // NS_PER_DAY)[:7].tolist()
+        if any(calendar.closes_at(day * NS_PER_DAY) if calendar else weekday_of(day) == SUNDAY for day in days):
+            yield "days", ""
+
+
+def _in_last_bars(market: _Market) -> list[int]:
+    """Return the orders that came late in a session's last bar, if bars are so long that it may outlast the session."""
+    if market.bar_ns < HOUR_NS:
+        return []
+    ends = market.at[np.append(np.diff(market.at) > 1.5 * market.bar_ns, True)]
+    sent = np.array([each for each in market.holdings.approved_at if each < ends[-1]], np.int64)
+    return [int(each) for each in sent[ends[ends.searchsorted(sent, "right")] - sent < 0.75 * market.bar_ns]]
+
+
+def _days(times: list[int]) -> str:
+    """Return the day of the first time, and the number of others. Midnight belongs to the day that it ends."""
+    return formats.day(times[0] - 1) + f" and {len(times) - 1:,} more" * (len(times) > 1)

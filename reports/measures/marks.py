@@ -1,0 +1,150 @@
+"""The book's equity marks as columns, and the curve that its measures are computed from."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
+from itertools import islice
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from quorum.agents.bulk.marks import MarkedSpan
+from quorum.agents.frame import Floats, Ints
+from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, subtract, total
+from quorum.reports.measures.curves import Curve, counted_days, daily_returns, returns_per_year
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+
+
+class Marks(NamedTuple):
+    """Equity marks as columns, starting at the first price."""
+
+    times: Ints
+    equity: Floats
+    cash: Floats
+    unrealised_pnl: Floats
+    realised_pnl: Floats
+    fees: Floats
+    gross_exposure: Floats
+
+
+class Priced(NamedTuple):
+    """When prices were available; nothing can be traded before the first or after the last. Times in ns."""
+
+    days: Ints
+    """Days since 1970 with a price after the first. Midnight belongs to the day that it ends."""
+    first: int
+    last: int
+
+    @classmethod
+    def at(cls, times: Sequence[Ints]) -> Priced:
+        """Summarize the times of prices, which come in ascending parts."""
+        first, last = min((int(at[0]) for at in times), default=0), max((int(at[-1]) for at in times), default=0)
+        days = [np.unique((at[at > first] - 1) // NS_PER_DAY) for at in times]
+        return cls(np.unique(np.concatenate(days)) if days else np.empty(0, np.int64), first, last)
+
+
+def marks_of(
+    events: Iterable[EquityMarked | PositionChanged],
+    book: Book,
+    first_clock: int,
+    priced: Priced,
+    closes: Mapping[str, float],
+) -> Marks:
+    """Return the marks of a run from its first price to its last, starting with the book's cash.
+
+    If two marks have the same time, the later one counts. The last mark of a run comes up to one interval after the
+    last price. It is moved back to the time of that price, so the length of a run does not depend on the interval.
+    If anything was booked after it, the book is valued once more at `closes`, the last prices by instrument.
+    """
+    start = max(first_clock, priced.first)
+    rows: list[tuple[Any, ...]] = [(start, book.cash, book.cash, ZERO, ZERO, ZERO, ZERO)]
+    positions: dict[str, PositionChanged] = {}
+    unmarked = None
+    for e in events:
+        if isinstance(e, PositionChanged):
+            unmarked = positions[e.instrument] = e
+        elif e.observed_at > start:
+            rows.append((e.observed_at, e.equity, e.cash, e.unrealised_pnl, e.realised_pnl, e.fees, e.gross_exposure))
+            unmarked = None
+    if unmarked:
+        at = max(rows[-1][0], priced.last, start + 1)
+        rows.append((at, *_closing(rows[-1], unmarked, _notionals(book, positions, closes))))
+    times, *amounts = zip(*rows, strict=True)
+    kept, columns = _columns(times, [map(float, each) for each in amounts], priced)
+    return Marks(kept, *columns)
+
+
+def marked_equity(
+    events: Iterable[EquityMarked | MarkedSpan | PositionChanged],
+    book: Book,
+    first_clock: int,
+    priced: Priced,
+    closes: Mapping[str, float],
+) -> tuple[Ints, Floats]:
+    """Return only the times and the equity of `marks_of`. This needs no events for the marks that scans passed."""
+    start = max(first_clock, priced.first)
+    times, equity = [start], [float(book.cash)]
+    positions: dict[str, PositionChanged] = {}
+    unmarked = None
+    for e in events:
+        if isinstance(e, PositionChanged):
+            unmarked = positions[e.instrument] = e
+            continue
+        at, values = (e.times, e.equities()) if isinstance(e, MarkedSpan) else ([e.observed_at], [e.equity])
+        if (first := bisect_right(at, start)) < len(at):
+            times += at[first:]
+            equity += map(float, islice(values, first, None))
+            unmarked = None
+    if unmarked:
+        times.append(max(times[-1], priced.last, start + 1))
+        equity.append(float(total((unmarked.cash, *_notionals(book, positions, closes)))))
+    kept, (column,) = _columns(times, [equity], priced)
+    return kept, column
+
+
+def _columns(at: Sequence[int], amounts: Iterable[Iterable[float]], priced: Priced) -> tuple[Ints, list[Floats]]:
+    """Return the last mark of each time as columns, with the last of all moved back to the last price."""
+    times = np.array(at, np.int64)
+    is_last = np.append(np.diff(times) > 0, True)
+    times = times[is_last]
+    if len(times) > 1 and times[-2] < priced.last < times[-1]:
+        times[-1] = priced.last
+    return times, [np.fromiter(column, np.float64)[is_last] for column in amounts]
+
+
+def _notionals(book: Book, positions: Mapping[str, PositionChanged], closes: Mapping[str, float]) -> Iterator[Decimal]:
+    """Yield the signed notional of each position. One without a price is valued at cost."""
+    for instrument in book.instruments:
+        if held := positions.get(instrument.id):
+            price = exact(closes[instrument.id]) if instrument.id in closes else held.average_price
+            yield multiply(held.quantity, multiply(price, instrument.multiplier))
+
+
+def _closing(mark: tuple[Any, ...], last: PositionChanged, notionals: Iterable[Decimal]) -> tuple[Decimal, ...]:
+    """Return the amounts of `Marks` after the last booking. `mark` is the row before it."""
+    _, marked, _, unrealised, realised, fees, _ = mark
+    equity, gross = last.cash, ZERO
+    for notional in notionals:
+        equity, gross = add(equity, notional), add(gross, magnitude(notional))
+    booked = subtract(subtract(last.total_realised_pnl, realised), subtract(last.total_fees, fees))
+    unrealised = add(unrealised, subtract(subtract(equity, marked), booked))
+    return equity, last.cash, unrealised, last.total_realised_pnl, last.total_fees, gross
+
+
+def marks_until(times: Ints, end: int) -> int:
+    """Return the number of marks up to the end of trading, including the first one at or after it."""
+    return int(np.searchsorted(times, end, side="left")) + 1
+
+
+def curve_of(book: Book, priced: Priced, times: Ints, values: Floats, end: int | None = None) -> Curve:
+    """Build the curve that measures are computed from. `end` is when trading stopped early, in ns."""
+    periods = book.periods_per_year
+    if end is None:
+        yearly = returns_per_year(counted_days(times, periods, priced.days), periods)
+        return Curve(times, values, daily_returns(times, values, periods, priced.days), yearly)
+    count = marks_until(times, end)
+    return Curve(times[:count], values[:count], (), periods, is_stopped=True)

@@ -1,0 +1,172 @@
+"""Accuracy, profit factor and calibration of predictions, by model, instrument, timeframe and regime."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from typing import Any, Literal
+
+import msgspec
+import numpy as np
+from numpy.typing import NDArray
+
+from quorum.agents.frame import Floats
+from quorum.agents.outcomes.scorecards import TIMEFRAMES, profit_factor, timeframe_index
+from quorum.agents.rules.regime import REGIMES
+from quorum.reports.measures.calibration import DIGITS, Calibration, calibration_of
+from quorum.reports.measures.intervals import effective_size, wilson
+from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
+
+Table = dict[str, NDArray[Any]]
+OUTCOME = {"at": "i8", "until": "i8", "symbol": "i2", "timeframe": "i1", "regime": "i1", "buy": "?"}
+OUTCOME |= {"confidence": "f8", "move": "f8", "correct": "?", "best": "f8", "worst": "f8"}
+"""Columns of a table of outcomes. An excursion that was not measured is NaN."""
+REGIME_NAMES = (*REGIMES, "unknown")
+HEADINGS = (
+    "n",
+    "effective n",
+    "right",
+    "95% interval",
+    "guessing",
+    "profit factor",
+    "best",
+    "worst",
+    "stated",
+    "Brier",
+)
+CAUTION = (
+    "Intervals are for the effective n, which counts overlapping horizons once. Among many rows, some beat guessing by"
+    " chance. Best and worst are mean excursions. They and the profit factor are before costs, and have no interval."
+)
+
+
+class HitRate(msgspec.Struct, kw_only=True):
+    """How often predictions came true."""
+
+    predictions: int
+    effective_predictions: float
+    """Number of independent predictions that these are worth, given that their horizons overlap."""
+    hits: int
+    rate: float
+    low: float
+    """Lower bound of the 95% interval of `rate`, for the effective sample size."""
+    high: float
+    base_rate: float
+    """Rate of guessing with the same mix of BUY and SELL."""
+    always_buy_rate: float
+    """Share of the horizons over which the price rose."""
+    versus_base: Literal["better", "worse", "unclear"]
+    """`unclear` if the interval contains the base rate."""
+    profit_factor: float | None
+    """Sum of the moves in the predicted direction over the sum of those against it; null if none was against it."""
+    mean_return_pct: float
+    """Mean move in the predicted direction, before costs."""
+    mean_best_pct: float | None
+    """Mean best excursion of the outcomes that have one; null if none has."""
+    mean_worst_pct: float | None
+
+
+class Score(msgspec.Struct, kw_only=True):
+    """A row of a scorecard."""
+
+    model: str
+    group: dict[str, str]
+    """Instrument, timeframe and regime, as far as the scorecard is split by them."""
+    accuracy: HitRate
+    calibration: Calibration
+
+    def cells(self) -> tuple[str, ...]:
+        """Return the texts of the model, the group and the HEADINGS."""
+        hit = self.accuracy
+        return (
+            "the vote" if self.model == VOTE_NAME else self.model,
+            *self.group.values(),
+            f"{hit.predictions:,}",
+            f"{hit.effective_predictions:,.0f}",
+            f"{hit.rate:.1%}",
+            f"{100 * hit.low:.1f} to {hit.high:.1%}",
+            f"{hit.base_rate:.1%}",
+            "-" if hit.profit_factor is None else f"{hit.profit_factor:.2f}",
+            *("-" if move is None else f"{move:+.2f}%" for move in (hit.mean_best_pct, hit.mean_worst_pct)),
+            f"{self.calibration.mean_confidence:.1%}",
+            f"{self.calibration.brier:.3f}",
+        )
+
+
+def scorecard(outcomes: Iterable[OutcomeMeasured], by: Collection[str]) -> list[Score]:
+    """Score each model, the vote last. `by` may contain `instrument`, `timeframe` and `regime`."""
+    groups: dict[tuple[bool, str, str, int, int], list[tuple[Any, ...]]] = defaultdict(list)
+    for outcome in outcomes:
+        if outcome.action != "HOLD":
+            row = outcome_row(outcome, 0)
+            instrument = outcome.instrument if "instrument" in by else ""
+            timeframe, regime = row[3] if "timeframe" in by else 0, row[4] if "regime" in by else 0
+            groups[outcome.model == VOTE_NAME, outcome.model, instrument, timeframe, regime].append(row)
+    scores = []
+    for (_, model, instrument, timeframe, regime), rows in sorted(groups.items()):
+        names = {"instrument": instrument, "timeframe": TIMEFRAMES[timeframe], "regime": REGIME_NAMES[regime]}
+        table, group = table_of(rows, OUTCOME), {name: names[name] for name in by}
+        calibration = calibration_of(np.stack((table["confidence"], table["correct"])).T)
+        if accuracy := hit_rate(table):
+            scores.append(Score(model=model, group=group, accuracy=accuracy, calibration=calibration))
+    return scores
+
+
+def outcome_row(outcome: OutcomeMeasured, symbol: int) -> tuple[Any, ...]:
+    """Return the values of the OUTCOME columns. `symbol` is the code of the instrument."""
+    return (
+        outcome.observed_at - outcome.horizon_ms * NS_PER_MS,
+        outcome.observed_at,
+        symbol,
+        timeframe_index(outcome.horizon_ms),
+        REGIME_NAMES.index(outcome.regime or "unknown"),
+        outcome.action == "BUY",
+        outcome.confidence,
+        outcome.return_pct,
+        outcome.correct,
+        outcome.best_pct,
+        outcome.worst_pct,
+    )
+
+
+def table_of(rows: list[tuple[object, ...]], types: dict[str, str]) -> Table:
+    """Return rows as columns, sorted by the column `at`."""
+    records = np.array(rows, dtype=list(types.items()))
+    order = np.argsort(records["at"], kind="stable")
+    return {name: records[name][order] for name in types}
+
+
+def hit_rate(outcomes: Table) -> HitRate | None:
+    """Measure a table of outcomes. Return None if it is empty."""
+    total, move = len(outcomes["at"]), outcomes["move"]
+    if not total:
+        return None
+    hits, buys, rose, fell = (
+        int(np.count_nonzero(rows)) for rows in (outcomes["correct"], outcomes["buy"], move > 0, move < 0)
+    )
+    size = effective_size(outcomes["at"], outcomes["until"])
+    low, high = (round(bound, DIGITS) for bound in wilson(hits / total, size))
+    base = round((buys * rose + (total - buys) * fell) / total**2, DIGITS)
+    gains, losses = (float(np.abs(move[rows]).sum()) for rows in (outcomes["correct"], ~outcomes["correct"]))
+    factor = profit_factor(gains, losses)
+    return HitRate(
+        predictions=total,
+        effective_predictions=round(size, 1),
+        hits=hits,
+        rate=round(hits / total, DIGITS),
+        low=low,
+        high=high,
+        base_rate=base,
+        always_buy_rate=round(rose / total, DIGITS),
+        versus_base="better" if base < low else "worse" if base > high else "unclear",
+        profit_factor=factor and round(factor, DIGITS),
+        mean_return_pct=round((gains - losses) / total, DIGITS),
+        mean_best_pct=_mean(outcomes["best"]),
+        mean_worst_pct=_mean(outcomes["worst"]),
+    )
+
+
+def _mean(values: Floats) -> float | None:
+    known = values[~np.isnan(values)]
+    return round(float(known.mean()), DIGITS) if len(known) else None

@@ -1,0 +1,52 @@
+"""Turns a run's log into `summary.json`, `trades.csv`, `round_trips.csv`, `equity.parquet` and `report.html`.
+
+It only reads the log: a second run writes the same bytes, except for the host's `timing`.
+"""
+
+from __future__ import annotations
+
+from decimal import localcontext
+from pathlib import Path
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from quorum.agents.rules.money import CONTEXT
+from quorum.replay.rundir import TRIPS, RunDir
+from quorum.reports.measures.curves import drawdowns
+from quorum.reports.pages.page import write_report
+from quorum.reports.pages.results import Ended, Results, Summary, read_results
+from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, fill_rows, round_trip_rows, write_csv
+from quorum.schemas.codec import encode
+
+
+def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True) -> Summary:
+    """Write the outputs of a run and return its summary.
+
+    `facts` come from the host: `interrupted`, `log_sha256`, `timing` (a dict of everything that depends on wall time),
+    and anything else that belongs under `run` in `summary.json`. Raises ArchiveError if the folder is not a run's.
+    """
+    with localcontext(CONTEXT):
+        results = read_results(RunDir(run_dir, is_trusted=True), facts)
+        write_csv(run_dir / "trades.csv", FILLS, fill_rows(results))
+        write_csv(run_dir / TRIPS, ROUND_TRIPS, round_trip_rows(results))
+        pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")
+        write_summary(results.summary, run_dir)
+        if report:
+            write_report(results, run_dir / "report.html")
+    return results.summary
+
+
+def write_summary(summary: Ended, run_dir: Path) -> None:
+    """Write `summary.json`."""
+    (run_dir / "summary.json").write_bytes(msgspec.json.format(encode(summary), indent=2) + b"\n")
+
+
+def equity_table(results: Results) -> pa.Table:
+    """Return one row per equity mark."""
+    marks = results.marks
+    time = pa.array(marks.times, pa.timestamp("ns", tz="UTC"))
+    columns = {name: pa.array(values) for name, values in zip(marks._fields[1:], marks[1:], strict=True)}
+    table = {"time": time, **columns, "drawdown_pct": pa.array(drawdowns(marks.equity) * 100)}
+    return pa.table(table | {"buy_and_hold": pa.array(results.held)})

@@ -1,0 +1,335 @@
+"""Writes `report.html`: one file that works offline and explains each listed trade down to the cited events.
+
+Tweets, news and model answers are hostile text. The templates escape all of them, data for scripts cannot close its
+element, and the page's content security policy allows only the page's own two scripts and no requests.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from base64 import b64encode
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+from pickle import UnpicklingError
+from pkgutil import get_data
+from typing import Any, NamedTuple
+
+import msgspec
+from jinja2 import BytecodeCache, Environment, PackageLoader, StrictUndefined
+from jinja2.bccache import Bucket
+from markupsafe import Markup
+
+from quorum.replay import formats
+from quorum.replay.log import JOURNAL
+from quorum.reports.explain.evidence import Evidence, gather
+from quorum.reports.measures.curves import monthly_returns
+from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
+from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
+from quorum.reports.measures.trades import RoundTrip
+from quorum.reports.measures.untraded import why_silent
+from quorum.reports.pages.attribution.tables import TITLES, attribute
+from quorum.reports.pages.figures import Listed, figure, numbered_trades, reliability_figure
+from quorum.reports.pages.lessons import lessons_section
+from quorum.reports.pages.results import Results
+from quorum.reports.pages.rollout import rollout_section
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.events.decisions import TradeProposed
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart
+
+TEMPLATES = Path(__file__).parent / "templates"
+PLOTLY_PLACE = Markup("<plotly.js>")
+"""Placeholder for megabytes of script until the page is bytes. Outside text is escaped, so it cannot contain this."""
+TRADES_LISTED = 75
+"""Number of first, of last and of largest round trips that a report lists."""
+TRADES_MARKED = 1_000
+"""Maximum number of round trips that the chart marks. If there are more, it marks only the listed ones."""
+FILLS_LISTED = 10
+"""Maximum number of fills listed per order."""
+FEW_DAYS = 30
+"""Number of daily returns below which annual ratios say little."""
+CONFIDENT = 1.96
+"""Standard errors on each side of a 95 % interval."""
+
+Text = TweetPosted | NewsPublished
+
+
+class Explained(NamedTuple):
+    """A listed round trip with the evidence of its orders."""
+
+    listed: Listed
+    entries: list[Evidence]
+    exits: list[Evidence]
+
+
+def write_report(results: Results, path: Path) -> None:
+    """Write the report of a run."""
+    trades = numbered_trades(results)
+    listed = [trades[i] for i in chosen([trade.trip for trade in trades])]
+    marked = trades if len(trades) <= TRADES_MARKED else listed
+    context = {
+        **_context(results),
+        "trades": _explained(results, listed),
+        "trades_total": len(trades),
+        "trades_marked": len(marked),
+    }
+    drawn = figure(results, marked) | {"reliability": reliability_figure(context["measured"])}
+    write_page("report", path, drawn, context)
+
+
+def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any], script_of: str = "") -> None:
+    """Write a page from `name`.html and `name`.js, or another page's script. It works offline and draws `chart`."""
+    plotly, script = _plotly(), _asset(f"{script_of or name}.js")
+    template = templates().get_template(f"{name}.html")
+    page = template.render(
+        **context,
+        policy=_policy(plotly, script.encode()),
+        css=Markup(_asset("report.css")),  # noqa: S704 - ours
+        plotly=PLOTLY_PLACE,
+        script=Markup(script),  # noqa: S704 - ours
+        chart=script_json(chart),
+    )
+    before, after = page.encode().split(PLOTLY_PLACE.encode())
+    with path.open("wb") as file:
+        file.writelines((before, plotly, after))
+
+
+def templates() -> Environment:
+    """Return the templates, which escape all text."""
+    environment = Environment(
+        loader=PackageLoader("quorum.reports.pages", "templates"),
+        bytecode_cache=CompiledTemplates(TEMPLATES / "__pycache__"),
+        autoescape=True,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+    environment.filters |= {filter_: getattr(formats, filter_) for filter_ in _FILTERS}
+    environment.tests |= {test: _is_part(part) for test, part in _PARTS.items()}
+    return environment
+
+
+def without_section(page: bytes, name: str) -> bytes:
+    """Return a page without the section that has this id, if it has one."""
+    before, _, rest = page.partition(f'<section id="{name}"'.encode())
+    return before + rest.partition(b"</section>")[2]
+
+
+_FILTERS = ("number", "signed", "percent", "price", "span", "days", "moment", "day", "measured")
+_PARTS: dict[str, type[msgspec.Struct]] = {
+    "instruction": InstructionPart,
+    "price_part": PricePart,
+    "text_part": TextPart,
+}
+
+
+def _is_part(part: type[msgspec.Struct]) -> Any:  # noqa: ANN401 - jinja's own type of a test
+    return lambda value: isinstance(value, part)
+
+
+def _asset(name: str) -> str:
+    return (TEMPLATES / name).read_text(encoding="utf-8")
+
+
+class CompiledTemplates(BytecodeCache):
+    """Caches compiled templates as Python caches modules: next to their sources, if that folder is writable.
+
+    Compiling them takes longer than everything else in a small report. They are compiled again if they change, or if
+    this file changes, because it sets the environment's options.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+
+    def _path(self, bucket: Bucket) -> Path:
+        return self.folder / f"{bucket.key}.{sys.implementation.cache_tag}.jinja"
+
+    def get_source_checksum(self, source: str) -> str:
+        """Return the digest of everything that a compiled template is made from."""
+        return sha256(Path(__file__).read_bytes() + source.encode()).hexdigest()
+
+    def load_bytecode(self, bucket: Bucket) -> None:
+        """Read a compiled template. The bucket stays empty if there is none for this exact source."""
+        with suppress(OSError, EOFError, UnpicklingError), self._path(bucket).open("rb") as file:
+            bucket.load_bytecode(file)
+
+    def dump_bytecode(self, bucket: Bucket) -> None:
+        """Write a compiled template atomically."""
+        if sys.dont_write_bytecode:
+            return
+        part = self._path(bucket).with_suffix(f".{os.getpid()}")
+        with suppress(OSError):
+            self.folder.mkdir(exist_ok=True)
+            part.write_bytes(bucket.bytecode_to_string())
+            part.replace(self._path(bucket))
+
+
+def script_json(value: object) -> Markup:
+    """Encode data for a `<script type="application/json">`, so that nothing in it can close or open an element."""
+    text = msgspec.json.encode(value).decode()
+    for character in "<>&\u2028\u2029":
+        text = text.replace(character, f"\\u{ord(character):04x}")
+    return Markup(text)  # noqa: S704 - made harmless above
+
+
+def _plotly() -> bytes:
+    """Return plotly.js with the line endings that a browser hashes."""
+    script = get_data("plotly", "package_data/plotly.min.js")
+    if script is None:
+        raise FileNotFoundError("plotly.min.js")
+    return script.replace(b"\r\n", b"\n")
+
+
+def _policy(*scripts: bytes) -> str:
+    hashes = " ".join(f"'sha256-{b64encode(sha256(script).digest()).decode()}'" for script in scripts)
+    return (
+        f"default-src 'none'; script-src {hashes}; style-src 'unsafe-inline'; img-src data: blob:; "
+        "base-uri 'none'; form-action 'none'"
+    )
+
+
+def _explained(results: Results, trades: Sequence[Listed]) -> list[Explained]:
+    orders = [id for trade in trades for id in (*trade.trip.entry_orders, *trade.trip.exit_orders)]
+    evidence = gather(results.run, results.reasons, orders)
+
+    def of(ids: Sequence[str]) -> list[Evidence]:
+        return [evidence[id] for id in ids if id in evidence]
+
+    return [Explained(t, of(t.trip.entry_orders), of(t.trip.exit_orders)) for t in trades]
+
+
+def chosen(trips: Sequence[RoundTrip]) -> list[int]:
+    """Return the indices of the first, the last and the largest round trips, in order; all of them if they are few."""
+    count = len(trips)
+    if count <= 3 * TRADES_LISTED:
+        return list(range(count))
+    largest = sorted(range(count), key=lambda i: (-abs(trips[i].net), i))[:TRADES_LISTED]
+    return sorted({*range(TRADES_LISTED), *range(count - TRADES_LISTED, count), *largest})
+
+
+def _context(results: Results) -> dict[str, Any]:
+    summary, run = results.summary, results.run
+    texts: dict[str, Text] = run.pick(
+        JOURNAL, {event.cause for event in results.signals.rejected_texts}, TweetPosted, NewsPublished
+    )
+    return {
+        "s": summary,
+        "facts": msgspec.to_builtins(summary.run),
+        "book": results.book,
+        "start_ns": int(results.marks.times[0]),
+        "end_ns": int(results.marks.times[-1]),
+        "headline": _headline(results),
+        "notes": _notes(results),
+        "curve_metrics": CURVE_METRICS,
+        "activity_metrics": ACTIVITY_METRICS,
+        "months": monthly_returns(results.curve.times, results.curve.values),
+        "trades_each": TRADES_LISTED,
+        "listed": LISTED,
+        "fills_listed": FILLS_LISTED,
+        "refusals": results.rulings.refusals,
+        "proposals": run.pick("proposals", {r.proposal for r in results.rulings.refusals}, TradeProposed),
+        "breakers": results.rulings.breakers,
+        "kept_out": results.signals.rejected_texts,
+        "texts": texts,
+        "lessons": lessons_section(run, results.book),
+        "candidates": rollout_section(run, results.book),
+        "attribution": attribute(results),
+        "attribution_titles": TITLES,
+        "alerts": read_alerts(run),
+        "commands": read_commands(run),
+        **_models(results),
+    }
+
+
+def _models(results: Results) -> dict[str, Any]:
+    """Summarize the questions and answers, if they were logged."""
+    summary = results.summary
+    if summary.models is None or summary.questions is None:
+        return {"measured": {}}
+    models = summary.models.values()
+    measured = {name: one.calibration for name, one in summary.models.items()} | {
+        "the vote": summary.questions.calibration
+    }
+    by = ("instrument", "timeframe", "regime")
+    rows = scorecard(results.outcomes, by) if results.book.outcomes.detailed else []
+    return {
+        "scorecard": {"headings": ("model", *by, *HEADINGS), "rows": rows, "note": CAUTION},
+        "silent": why_silent(results.book, summary.questions),
+        "unsettled": _in_words(summary.questions.none),
+        "measured": {name: one for name, one in measured.items() if one is not None},
+        "verdicts": sum(model.verdicts for model in models),
+        "failures": sum(sum(model.failed.values()) for model in models),
+        "cost_usd": sum(model.cost_usd for model in models),
+    }
+
+
+def _in_words(ended: Mapping[str, int]) -> dict[str, int]:
+    """Group the questions without a signal by what the voters did."""
+    disagreed = ended.get("disagreement", 0)
+    counts = {"the voters disagreed": disagreed, "too few voters took a side": sum(ended.values()) - disagreed}
+    return {words: count for words, count in counts.items() if count}
+
+
+def _headline(results: Results) -> str:
+    """Return the headline: how long the book traded, and what the account owes, if anything."""
+    summary, marks = results.summary, results.marks
+    length = formats.span(int(marks.times[-1] - marks.times[0]))
+    if not summary.metrics["fills"]:
+        text = f"without a trade in {length}"
+    elif summary.stopped is None:
+        text = f"in {length}"
+    else:
+        traded = marks.times[-1] - marks.times[0] - summary.stopped.idle_days * NS_PER_DAY
+        text = f"in {formats.span(float(traded))}, then trading stopped"
+    owes = f"; the account owes {formats.number(-summary.end_equity)} {summary.currency}"
+    return text + (owes if summary.end_equity < 0 else "")
+
+
+def _notes(results: Results) -> list[str]:
+    """Return what a careful reader should know before quoting a figure."""
+    summary = results.summary
+    notes = [*summary.caveats, *filter(None, [summary.decided_by]), *_certainty(results)]
+    if summary.open_trades:
+        still = "One round trip is" if summary.open_trades == 1 else f"{summary.open_trades} round trips are"
+        notes.append(f"{still} still open: counted in equity at the last price, but not in the measures of trades.")
+    notes.append(_costs(results))
+    return notes
+
+
+def _certainty(results: Results) -> Iterator[str]:
+    """Yield how far annual figures can be trusted."""
+    count, metrics = len(results.curve.daily), results.summary.metrics
+    ratio, error = metrics["sharpe"], metrics["sharpe_standard_error"]
+    if ratio is not None and error is not None:
+        low, high = ratio - CONFIDENT * error, ratio + CONFIDENT * error
+        interval = f"{formats.number(low)} to {formats.number(high)}"
+        meaning = "includes zero: luck alone could have made this result" if low < 0 < high else "excludes zero"
+        yield f"The Sharpe ratio's 95 % interval, {interval} from {count} daily returns, {meaning}."
+    if count < FEW_DAYS and not results.curve.is_stopped:
+        returns = "one daily return" if count == 1 else f"{count} daily returns"
+        yield f"With {returns}, annual figures say little."
+
+
+def _costs(results: Results) -> str:
+    """Return what the simulated exchange charged, and what the stops cost."""
+    venue, stops, currency = results.book.venue, results.ledger.stops.total(), results.summary.currency
+    maker = f"{venue.maker_bps:g} bps maker fee" if results.ledger.maker_fills else "no maker fills"
+    share = "any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume"
+    text = (
+        f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.slippage_bps:g} bps slippage,"
+        f" {venue.latency_ms} ms latency each way, {share}."
+    )
+    if not stops.fills:
+        return text
+    fills = "1 stop fill" if stops.fills == 1 else f"{stops.fills:,} stop fills"
+    if (kinds := results.ledger.stops.kinds).keys() != {"stop"}:
+        fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"
+    return (
+        f"{text} {fills} cost {formats.number(stops.cost)} {currency} against the trigger:"
+        f" {formats.number(stops.slippage)} slippage, and {formats.number(stops.cost - stops.slippage)} because the"
+        f" price ran past it (venue.stop_overrun_pct is {venue.stop_overrun_pct:g})."
+    )

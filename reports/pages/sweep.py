@@ -1,0 +1,189 @@
+"""Writes the results of a sweep: `sweep.csv`, with one row per setting, and `sweep.html`, with charts of the same.
+
+One varied parameter is drawn as lines and two as a heat map. More are drawn as one heat map per combination of the
+others or, if those are too many, as one panel per parameter. The page works offline and needs no WebGL.
+"""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Sequence
+from itertools import product
+from pathlib import Path
+from statistics import median
+from typing import Any, NamedTuple
+
+from quorum.replay.sweep import Outcome, Scalar
+from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
+from quorum.reports.measures.metrics import CURVE_METRICS
+from quorum.reports.pages.page import write_page
+from quorum.schemas.book.book import Book
+
+FIGURES = ("orders", "fills", "breakers", "fees", "end_equity")
+MAX_ROWS = 500
+"""Maximum number of rows in the page's table; sweep.csv has all of them."""
+MAX_PANELS = 12
+"""Maximum number of heat maps on a page."""
+PANELS_ACROSS = 4
+MAX_LABELLED = 16
+"""Maximum number of cells side by side that have room for their figures."""
+PANEL_PX = 320
+STOPPED = "\N{MULTIPLICATION SIGN}"
+"""Marks a run that stopped trading early, or never traded."""
+
+Trace = dict[str, Any]
+Layout = dict[str, Any]
+
+
+class Conclusion(NamedTuple):
+    """Whether the best row is more than luck, in words."""
+
+    sentence: str
+    caveats: Sequence[str] = ()
+    figures: Sequence[tuple[str, str, str]] = ()
+    """Name, value and meaning."""
+    limits: str = ""
+
+
+def write_table(outcomes: Sequence[Outcome], path: Path) -> None:
+    """Write one row per setting: its values, figures and measures. A measure without a value is empty."""
+    places = list(outcomes[0].setting) if outcomes else []
+    measures = [metric.name for metric in CURVE_METRICS]
+    with path.open("w", encoding="utf-8", newline="") as file:
+        table = csv.writer(file, lineterminator="\n")
+        table.writerow([*places, *FIGURES, *measures, "stopped_at", "stopped_why", "failure"])
+        for outcome in outcomes:
+            figures = [getattr(outcome, name) for name in FIGURES]
+            stopped = [outcome.stopped.at, outcome.stopped.why] if outcome.stopped else ["", ""]
+            measured = map(outcome.metrics.get, measures)
+            table.writerow([*outcome.setting.values(), *figures, *measured, *stopped, outcome.failure])
+
+
+def write_sweep_page(book: Book, outcomes: Sequence[Outcome], conclusion: Conclusion, path: Path) -> None:
+    """Write the page with the settings and their results. Failed settings are counted and left out."""
+    done = ranked(outcomes)
+    context = {
+        "book": book.name,
+        "currency": book.currency,
+        "settings": len(outcomes),
+        "failed": len(outcomes) - len(done),
+        "places": list(done[0].setting) if done else [],
+        "rows": done[:MAX_ROWS],
+        "largest": max((abs(_return(outcome)) for outcome in done[:MAX_ROWS]), default=0) or 1,
+        "stopped": sum(not outcome.traded_to_the_end for outcome in done),
+        "sweep_caveats": [*conclusion.caveats, *sweep_caveats(outcomes)],
+        "conclusion": conclusion,
+        "how_ranked": HOW_RANKED,
+        "mark": STOPPED,
+    }
+    write_page("sweep", path, figure([outcome for outcome in outcomes if not outcome.failure]), context)
+
+
+def figure(outcomes: Sequence[Outcome]) -> dict[str, Any]:
+    """Return plotly's traces and layout. Colors are names that the page resolves."""
+    values = {place: list(dict.fromkeys(o.setting[place] for o in outcomes)) for place in _places(outcomes)}
+    if len(values) <= 1:
+        return _lines(outcomes)
+    *others, up, across = sorted(values, key=lambda place: len(values[place]))
+    combinations = list(product(*(values[place] for place in others)))
+    if len(combinations) > MAX_PANELS:
+        return _bands(outcomes, values)
+    found = {tuple(o.setting[place] for place in (*others, up, across)): o for o in outcomes}
+    traces: list[Trace] = []
+    layout = _grid(len(combinations), (across, up), {"type": "category"})
+    layout["coloraxis"] = {"cmid": 0, "colorbar": {"title": {"text": "return %"}, "thickness": 12}}
+    is_labelled = len(values[across]) * min(len(combinations), PANELS_ACROSS) <= MAX_LABELLED
+    for n, fixed in enumerate(combinations):
+        cells = [[found.get((*fixed, y, x)) for x in values[across]] for y in values[up]]
+        axes = {"x": list(map(str, values[across])), "y": list(map(str, values[up]))}
+        traces.append(_heat_map(cells, n, is_labelled=is_labelled) | axes)
+        title = ", ".join(f"{place} {value}" for place, value in zip(others, fixed, strict=True))
+        layout["annotations"].append(_title(title, n))
+    return {"traces": traces, "layout": layout}
+
+
+def _places(outcomes: Sequence[Outcome]) -> list[str]:
+    return list(outcomes[0].setting) if outcomes else []
+
+
+def _return(outcome: Outcome) -> float:
+    return outcome.metrics.get("total_return_pct") or 0.0
+
+
+def _lines(outcomes: Sequence[Outcome]) -> dict[str, Any]:
+    """Draw return and drawdown over the only parameter that varies."""
+    place = "".join(_places(outcomes))
+    symbols = ["circle" if outcome.traded_to_the_end else "x" for outcome in outcomes]
+    traces = [
+        {
+            "type": "scatter",
+            "mode": "lines+markers",
+            "name": name,
+            "x": [outcome.setting[place] for outcome in outcomes],
+            "y": [outcome.metrics.get(measure) for outcome in outcomes],
+            "line": {"color": colour},
+            "marker": {"symbol": symbols, "size": 9},
+        }
+        for name, measure, colour in (
+            ("return %", "total_return_pct", "book"),
+            ("max drawdown %", "max_drawdown_pct", "loss"),
+        )
+    ]
+    return {"traces": traces, "layout": {"xaxis": {"title": {"text": place}}, "yaxis": {"title": {"text": "%"}}}}
+
+
+def _heat_map(cells: list[list[Outcome | None]], panel: int, *, is_labelled: bool) -> Trace:
+    """Draw the returns of a panel. If there is no room for figures, only the runs that stopped are marked."""
+
+    def text(outcome: Outcome | None) -> str:
+        if outcome is None:
+            return ""
+        mark = "" if outcome.traded_to_the_end else STOPPED
+        value = _return(outcome)
+        return f"{value:+.{1 if abs(value) >= 10 else 2}f}{mark}" if is_labelled else mark  # noqa: PLR2004 - 4 places
+
+    return {
+        "type": "heatmap",
+        "z": [[None if one is None else one.metrics.get("total_return_pct") for one in row] for row in cells],
+        "text": [[text(one) for one in row] for row in cells],
+        "texttemplate": "%{text}",
+        "hovertemplate": "%{x}, %{y}: %{z:.2f} %<extra></extra>",
+        "coloraxis": "coloraxis",
+        "xgap": 1,
+        "ygap": 1,
+        "xaxis": f"x{panel + 1}",
+        "yaxis": f"y{panel + 1}",
+    }
+
+
+def _bands(outcomes: Sequence[Outcome], values: dict[str, list[Scalar]]) -> dict[str, Any]:
+    """Draw one panel per parameter: the median return at each of its values, with the lowest and the highest."""
+    traces: list[Trace] = []
+    layout = _grid(len(values), ("", "return %"), {})
+    for n, (place, at) in enumerate(values.items()):
+        returns = [[_return(o) for o in outcomes if o.setting[place] == value] for value in at]
+        for name, reduce, line in (("lowest", min, "dot"), ("highest", max, "dot"), ("median", median, "solid")):
+            trace = {"type": "scatter", "mode": "lines+markers", "name": name, "showlegend": n == 0}
+            trace |= {"x": list(map(str, at)), "y": [reduce(one) for one in returns]}
+            trace |= {"line": {"color": "book" if name == "median" else "hold", "dash": line}}
+            traces.append(trace | {"xaxis": f"x{n + 1}", "yaxis": f"y{n + 1}"})
+        layout["annotations"].append(_title(place, n))
+    return {"traces": traces, "layout": layout}
+
+
+def _grid(panels: int, titles: tuple[str, str], yaxis: dict[str, str]) -> Layout:
+    """Lay out panels in rows, all with the same two axis titles. Values are evenly spaced."""
+    columns = min(panels, PANELS_ACROSS)
+    rows = -(-panels // columns)
+    grid = {"rows": rows, "columns": columns, "pattern": "independent", "xgap": 0.18, "ygap": 0.35}
+    layout: Layout = {"grid": grid, "height": max(PANEL_PX * rows, 460), "annotations": []}
+    for n in range(panels):
+        layout[f"xaxis{n + 1}"] = {"type": "category", "title": {"text": titles[0]}, "automargin": True}
+        layout[f"yaxis{n + 1}"] = yaxis | {"title": {"text": titles[1]}, "automargin": True}
+    return layout
+
+
+def _title(text: str, panel: int) -> dict[str, Any]:
+    axis = panel + 1 if panel else ""  # plotly.py refuses "x1 domain"
+    place = {"x": 0.5, "y": 1, "xref": f"x{axis} domain", "yref": f"y{axis} domain", "yanchor": "bottom"}
+    return {"text": text, "showarrow": False} | place

@@ -1,0 +1,180 @@
+"""Follows an event back to the inputs that led to it, and forward to what came of it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+from quorum.connectors.models.prompts import render
+from quorum.replay.log import DERIVED_TOPICS
+from quorum.reports.timeline.describe import describe
+from quorum.reports.timeline.timeline import Timeline, log_order
+from quorum.schemas.base import Event
+from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
+from quorum.schemas.topics import TOPIC_OF
+
+MAX_STEPS = 300
+MAX_SEARCHED = 500
+"""Number of later events of a type that are searched for an event's effects."""
+_TEXTS = ("news", "tweets")
+_REFERENCES = {
+    "order": ("orders",),
+    "approval": ("risk-decisions",),
+    "confirmation": ("risk-decisions",),
+    "lesson": ("risk-decisions",),
+    "proposal": ("proposals",),
+    "consensus": ("signals",),
+    "prediction": ("signals", "verdicts"),
+}
+"""Fields that name an earlier event, and the topics that it may be in."""
+_NAMES_A_TEXT = decisions.NewsVetted | decisions.NewsDiscarded | control.TextAccepted | control.TextRejected
+_WITHHELD: dict[type[Event], dict[str, object]] = {
+    control.BookChangeRequested: {"settings": "(withheld)"},
+    lifecycle.BookChanged: {"settings": "(withheld)"},
+    lifecycle.SoftwareChanged: {"state": b""},
+    control.HistoryGiven: {"series": b""},
+}
+"""Fields that are not shown, because they contain a strategy's source or its state."""
+_Vote = decisions.ConsensusReached | decisions.ConsensusFailed
+_Verdict = verdicts.VerdictGiven | verdicts.VerdictFailed
+
+
+class Entry(msgspec.Struct, frozen=True, kw_only=True):
+    """An event, and a sentence that describes it. Both may contain outside text."""
+
+    event: Event
+    sentence: str
+
+
+class Step(Entry, frozen=True, kw_only=True):
+    """A link in a chain."""
+
+    depth: int
+    """Distance from the event in question. A step belongs to the nearest step above it with a smaller depth."""
+
+
+class Prompt(msgspec.Struct, frozen=True, kw_only=True):
+    """A question as a language model reads it."""
+
+    question: str
+    system: str
+    user: str
+
+
+class Chain(msgspec.Struct, frozen=True, kw_only=True):
+    """Why an event happened, and what came of it."""
+
+    causes: list[Step]
+    """The event itself, then its causes, depth first. A cause that several steps share appears once."""
+    effects: list[Entry]
+    """In log order."""
+    prompts: list[Prompt]
+    missing: list[str]
+    """Ids of causes that this log does not have."""
+
+
+def entry_of(timeline: Timeline, event: Event) -> Entry:
+    """Return an event with its sentence."""
+    sentence = ("Refused: " if timeline.is_refused(event) else "") + describe(event)
+    withheld = _WITHHELD.get(type(event))
+    return Entry(event=msgspec.structs.replace(event, **withheld) if withheld else event, sentence=sentence)
+
+
+def chain_of(timeline: Timeline, event: Event) -> Chain:
+    """Return the causes and the effects of an event."""
+    causes, missing = _walk(timeline, event, _causes)
+    effects, _ = _walk(timeline, event, _effects)
+    requests = {step.event.question: step.event for step in causes if isinstance(step.event, verdicts.VerdictRequested)}
+    prompts = {question: render(request) for question, request in requests.items()}
+    return Chain(
+        causes=causes,
+        effects=[entry_of(timeline, each) for each in sorted((step.event for step in effects[1:]), key=log_order)],
+        prompts=[Prompt(question=question, system=each.system, user=each.user) for question, each in prompts.items()],
+        missing=missing,
+    )
+
+
+def _walk(
+    timeline: Timeline, start: Event, links: Callable[[Timeline, Event], Iterator[Event | str]]
+) -> tuple[list[Step], list[str]]:
+    """Return the events that can be reached from `start`, depth first, and the ids that were not found."""
+    steps: dict[tuple[type[Event], str], Step] = {}
+    missing: dict[str, None] = {}
+    pending: list[tuple[Event | str, int]] = [(start, 0)]
+    while pending and len(steps) < MAX_STEPS:
+        event, depth = pending.pop()
+        if isinstance(event, str):
+            missing[event] = None
+        elif (type(event), event.id) not in steps:
+            entry = entry_of(timeline, event)
+            steps[type(event), event.id] = Step(event=entry.event, sentence=entry.sentence, depth=depth)
+            pending += [(each, depth + 1) for each in links(timeline, event)][::-1]
+    return list(steps.values()), list(missing)
+
+
+def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
+    """Yield the direct causes of an event, or the id of one that is not in the log."""
+    yield from _at_venue(timeline, event)
+    for field, topics in _REFERENCES.items():
+        if (id := getattr(event, field, "")) and not id.startswith("external/"):
+            yield timeline.get(id, topics) or id
+    if isinstance(event, _NAMES_A_TEXT) and event.text:
+        yield timeline.get(event.text, _TEXTS) or event.text
+    elif isinstance(event, _Vote):
+        yield from (timeline.get(vote.verdict, ("verdicts",)) or vote.verdict for vote in event.votes if vote.verdict)
+    elif isinstance(event, _Verdict):
+        yield timeline.get(event.cause, ("verdict-requests",)) or event.cause
+    elif isinstance(event, verdicts.VerdictRequested):
+        yield from _cited(timeline, event)
+    elif isinstance(event, decisions.TradeApproved | decisions.TradeRejected):
+        yield from (
+            e for e in timeline.between(event.seq, event.seq, trades.TradesRecalled) if e.cause == event.proposal
+        )
+    if TOPIC_OF[type(event)] in DERIVED_TOPICS and (answered := timeline.at(event.seq, event.cause)):
+        yield answered  # the clock is no cause worth showing, and is not found
+
+
+def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
+    """Yield the fill behind a position, the request behind a cancel, or the rate behind a payment."""
+    if isinstance(event, accounting.PositionChanged):
+        yield timeline.get(event.cause, ("fills",)) or event.cause
+    elif isinstance(event, execution.OrderCanceled):
+        requests = timeline.up_to(event.seq, MAX_SEARCHED, (execution.CancelRequested,))
+        yield from (each for each in requests if each.order == event.order)
+    elif isinstance(event, execution.FundingPaid) and (rate := timeline.get(event.cause, ("funding",))):
+        yield rate
+
+
+def _cited(timeline: Timeline, request: verdicts.VerdictRequested) -> Iterator[Event | str]:
+    for part in request.prompt:
+        if isinstance(part, verdicts.TextPart):
+            yield timeline.get(part.cites, _TEXTS) or part.cites
+        elif isinstance(part, verdicts.PricePart):
+            prices = timeline.market.get(part.instrument)
+            row = -1 if prices is None else min(prices.row_at(request.seq), prices.row_by(part.observed_at))
+            if prices is None or row < 0 or timeline.is_sampled:
+                yield part.cites
+            else:
+                yield msgspec.structs.replace(prices.event(row, request.book), id=part.cites)
+
+
+def _effects(timeline: Timeline, event: Event) -> Iterator[Event]:
+    """Yield the direct effects of an event."""
+    yield from (each for each in timeline.between(event.seq, event.seq, Event) if each.cause == event.id)
+    if isinstance(event, execution.OrderRequested):
+        yield from timeline.answers_to(event.id)
+    for kind in _NAMED_BY.get(type(event), ()):
+        for later in timeline.after(event.seq - 1, MAX_SEARCHED, (kind,)):
+            if later.cause == event.id or event.id in (getattr(later, field, "") for field in _REFERENCES):
+                yield later
+
+
+_NAMED_BY: dict[type[Event], tuple[type[Event], ...]] = {
+    verdicts.VerdictRequested: (verdicts.VerdictGiven, verdicts.VerdictFailed),
+    verdicts.VerdictGiven: (accounting.OutcomeMeasured,),
+    decisions.ConsensusReached: (decisions.TradeProposed, accounting.OutcomeMeasured),
+    decisions.TradeProposed: (decisions.TradeApproved, decisions.TradeRejected),
+    decisions.ConfirmationRequested: (control.TradeConfirmed, control.TradeDeclined),
+}
+"""The types of events in later journal entries that may name an event of each type."""

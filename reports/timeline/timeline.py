@@ -1,0 +1,251 @@
+"""The events of one book in log order, indexed by id and type, with checkpoints of its state.
+
+Events may be added in any order and more than once, as they arrive from several topics.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right, insort
+from collections import defaultdict, deque
+from collections.abc import Iterable, Sequence
+from itertools import chain
+from operator import attrgetter, itemgetter
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from quorum.agents.frame import Frame, Ints
+from quorum.replay.log import DERIVED_TOPICS
+from quorum.reports.timeline.market import Market
+from quorum.reports.timeline.projection import Projection, decoded_book
+from quorum.reports.timeline.state import BookState
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import ClockTicked, Command
+from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
+from quorum.schemas.events.execution import OrderAnswer
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.predictions import PositionPredicted
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.topics import TOPIC_OF
+
+E = TypeVar("E", bound=Event)
+CHECKPOINT_EVENTS = 256
+"""Number of events between checkpoints, and so the most that `state_at` applies."""
+RECENT_HEADS = 16
+BULKY = (
+    *(TweetPosted, NewsPublished, NewsVetted, NewsDiscarded, NewsFlagged),
+    *(VerdictRequested, VerdictGiven, VerdictFailed, PositionPredicted),
+)
+"""Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
+_FLOW = ("books", "portfolio", "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "alerts")
+_STAGE = {kind: _FLOW.index(topic) + 1 if topic in DERIVED_TOPICS else 0 for kind, topic in TOPIC_OF.items()}
+_BY_TRUST = (*_FLOW, "journal", "control", "fills", "verdicts", "funding", "news", "tweets")
+"""Ids are unique within a topic only. A tweet that claims the id of an order must not be taken for it."""
+seq_of = attrgetter("seq")
+
+
+def log_order(event: Event) -> tuple[int, int]:
+    """Return the sort key of an event: its journal entry first, then the entry's results along the flow."""
+    return event.seq, _STAGE[type(event)]
+
+
+class Timeline:
+    """One book's log. Not safe for use by several threads at once."""
+
+    def __init__(self, book: Book) -> None:
+        """Start empty, with the book's first settings."""
+        self.book = book
+        """The newest settings."""
+        self.events: list[Event] = []
+        """All events except market data and clock ticks."""
+        self.market = Market()
+        self.first_seq = 1
+        self.last_seq = 0
+        """Last journal entry that the desk has processed. Whoever fills the timeline sets it."""
+        self.warm_at = 0
+        """When the book had, or will have, the bars that its rule needs, in ns; 0 if unknown."""
+        self.has_votes = True
+        """False if the log omits questions, votes and the answers of the book's rule."""
+        self.is_sampled = False
+        """True if `market` has only samples of the prices, or only estimates of their journal positions."""
+        self.revision = 0
+        """Grows whenever `events` changes."""
+        self.caveats: list[str] = []
+        self._by_id: dict[str, dict[str, Event]] = defaultdict(dict)
+        self._by_type: dict[type[Event], list[Any]] = defaultdict(list)
+        self._answers: dict[str, list[OrderAnswer]] = {}
+        self._refused: set[str] = set()
+        self._clock_seqs, self._clock_times = array("q"), array("q")
+        self._checkpoints = [(0, Projection(book, self.market))]
+        self._heads: deque[tuple[int, Projection]] = deque(maxlen=RECENT_HEADS)
+        """Checkpoints at the latest values of `last_seq`, which every open page of a live book asks for."""
+
+    def add(self, events: Iterable[Event]) -> None:
+        """Add events other than market data. Clock ticks must come in order."""
+        for event in sorted(events, key=log_order):
+            if type(event) is ClockTicked:
+                self._clock_seqs.append(event.seq)
+                self._clock_times.append(event.observed_at)
+            elif event.id not in self._by_id[TOPIC_OF[type(event)]]:
+                self._insert(event)
+
+    def _insert(self, event: Event) -> None:
+        self._by_id[TOPIC_OF[type(event)]][event.id] = event
+        for events in (self.events, self._by_type[type(event)]):
+            if events and log_order(event) < log_order(events[-1]):
+                insort(events, event, key=log_order)
+            else:
+                events.append(event)
+        if isinstance(event, OrderAnswer):
+            insort(self._answers.setdefault(event.order, []), event, key=seq_of)
+        elif isinstance(event, AlertRaised) and event.refuses:
+            self._refused.add(f"{event.seq}/{event.refuses}")
+        elif isinstance(event, BookChanged):
+            self.book = decoded_book(self._by_type[BookChanged][-1].settings)
+        self._drop_checkpoints(event.seq)
+        self.revision += 1
+
+    def add_market(self, frame: Frame, seqs: Ints) -> None:
+        """Append market data with its journal positions."""
+        self.market.extend(frame, seqs, self.book.features.bar_s * NS_PER_S)
+        self._drop_checkpoints(seqs.item(0))
+        while self._heads and self.time_at(self._heads[-1][0]) >= self.time_at(seqs.item(0)):
+            self._heads.pop()  # prices of the same instant count together for the highest equity
+
+    def _drop_checkpoints(self, seq: int) -> None:
+        while len(self._checkpoints) > 1 and self._checkpoints[-1][0] >= seq:
+            self._checkpoints.pop()
+        while self._heads and self._heads[-1][0] >= seq:
+            self._heads.pop()
+
+    def forget_before(self, seq: int) -> None:
+        """Free the market data and the bulky events before a journal entry. Later states stay as they are."""
+        first = self._project(seq)
+        first.state(seq, self.time_at(seq), self._clock_at(seq))
+        self._checkpoints, self.first_seq = [(seq, first)], seq
+        self._heads.clear()
+        for prices in self.market.values():
+            prices.forget_before(seq)
+        old = bisect_left(self._clock_seqs, seq)
+        del self._clock_seqs[:old], self._clock_times[:old]
+        for kind in BULKY:
+            old = bisect_left(self._by_type[kind], seq, key=seq_of)
+            for event in self._by_type[kind][:old]:
+                del self._by_id[TOPIC_OF[kind]][event.id]
+            del self._by_type[kind][:old]
+        self.events = [event for event in self.events if event.seq >= seq or type(event) not in BULKY]
+        self.revision += 1
+
+    # Events
+
+    def get(self, id: str, topics: Iterable[str] = _BY_TRUST) -> Event | None:
+        """Return the event with an id, from the first of the topics that has one."""
+        return next((self._by_id[topic][id] for topic in topics if id in self._by_id[topic]), None)
+
+    def at(self, seq: int, id: str) -> Event | None:
+        """Return an event of one journal entry. Ids of market events are not kept, so the entry's gets this one."""
+        if found := next((event for event in reversed(self.between(seq, seq, Event)) if event.id == id), None):
+            return found
+        for prices in () if self.is_sampled else self.market.values():
+            if (row := prices.row_at(seq)) >= 0 and prices.seqs[row] == seq:
+                return replace(prices.event(row, self.book.name), id=id)
+        return None
+
+    def of(self, *types: type[E]) -> list[E]:
+        """Return a new list of the events of these types, in log order."""
+        events = list(chain.from_iterable(self._by_type[kind] for kind in types))
+        return events if len(types) == 1 else sorted(events, key=log_order)
+
+    def between(self, first: int, last: int, kind: type[E]) -> list[E]:
+        """Return the events of a type, or all for `Event`, from one journal entry to another, both included."""
+        events: list[Any] = self.events if kind is Event else self._by_type[kind]
+        return events[bisect_left(events, first, key=seq_of) : bisect_right(events, last, key=seq_of)]
+
+    def up_to(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
+        """Return the last `count` events of these types up to a journal entry."""
+        found: list[E] = []
+        for kind in types:
+            end = bisect_right(self._by_type[kind], seq, key=seq_of)
+            found += self._by_type[kind][max(0, end - count) : end]
+        return sorted(found, key=log_order)[-count:]
+
+    def after(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
+        """Return the first `count` events of these types after a journal entry."""
+        found: list[E] = []
+        for kind in types:
+            start = bisect_right(self._by_type[kind], seq, key=seq_of)
+            found += self._by_type[kind][start : start + count]
+        return sorted((event for event in found if event.seq <= self.last_seq), key=log_order)[:count]
+
+    def answers_to(self, order: str) -> Sequence[OrderAnswer]:
+        """Return the venue's answers to an order."""
+        return self._answers.get(order, ())
+
+    def is_refused(self, event: Event) -> bool:
+        """Return whether an event is a command that the book refused."""
+        return isinstance(event, Command) and f"{event.seq}/{event.id}" in self._refused
+
+    # Time
+
+    @property
+    def now(self) -> int:
+        """When the last processed entry was observed, in ns."""
+        return self.time_at(self.last_seq)
+
+    def time_at(self, seq: int) -> int:
+        """Return when a journal entry was observed, in ns."""
+        times = [each.times.item(row) for each in self.market.values() if (row := each.row_at(seq)) >= 0]
+        if events := bisect_right(self.events, seq, key=seq_of):
+            times.append(self.events[events - 1].observed_at)
+        return max([self._clock_at(seq), *times])
+
+    @property
+    def priced(self) -> tuple[int, int]:
+        """When the loaded log has its first and its last price, in ns. Texts and the clock may lie far outside."""
+        start, held = self.time_at(min(self.first_seq, self.last_seq)), self.market.values()
+        first = min((each.times.item(0) for each in held), default=start)
+        last = max((each.times.item(-1) for each in held), default=self.now)
+        return max(start, first), max(start, last)
+
+    def _clock_at(self, seq: int) -> int:
+        ticks = bisect_right(self._clock_seqs, seq)
+        return self._clock_times[ticks - 1] if ticks else 0
+
+    def seq_at(self, at: int) -> int:
+        """Return the last journal entry observed up to a time, or the first entry if there is none."""
+        seqs = range(self.first_seq, self.last_seq + 1)
+        return self.first_seq + max(0, bisect_right(seqs, at, key=self.time_at) - 1)
+
+    # State
+
+    def state_at(self, seq: int) -> BookState:
+        """Return the book's state after a journal entry."""
+        return self._project(seq).state(seq, self.time_at(seq), self._clock_at(seq))
+
+    def book_at(self, seq: int) -> Book:
+        """Return the book's settings after a journal entry."""
+        return self._project(seq).book
+
+    def _project(self, seq: int) -> Projection:
+        """Apply the events up to a journal entry to the nearest checkpoint, and leave new checkpoints on the way."""
+        nearest = max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)
+        done, checkpoint = self._checkpoints[nearest]
+        head = next((each for each in reversed(self._heads) if done < each[0] <= seq), (done, checkpoint))
+        applied = len(self.between(done + 1, head[0], Event))
+        done, projection = head[0], head[1].copy()
+        for event in self.between(done + 1, seq, Event):
+            if applied >= CHECKPOINT_EVENTS and event.seq > done > self._checkpoints[-1][0]:
+                projection.track_peak(done)
+                self._checkpoints.append((done, projection.copy()))
+                applied = 0
+            if not self.is_refused(event):
+                projection.apply(event)
+            done, applied = event.seq, applied + 1
+        if seq == self.last_seq > (self._heads or self._checkpoints)[-1][0]:
+            projection.track_peak(seq)
+            self._heads.append((seq, projection.copy()))
+        return projection

@@ -1,0 +1,148 @@
+"""What one replay ordered and earned, and the orders in which two replays differ.
+
+An order is worth the cash that it moved plus the quantity that it traded, at the session's last price. The worth of all
+orders and payments is the profit, so their differences add up to the difference between two replays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from decimal import Decimal
+
+import msgspec
+
+from quorum.agents.pipeline import Desk
+from quorum.agents.rules.money import ZERO, plain
+from quorum.research.gap.session import Counterparts
+from quorum.schemas.base import Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import RuleFailed
+from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested, forced_by
+from quorum.schemas.events.lifecycle import BookChangeRefused
+from quorum.schemas.events.operations import AlertRaised
+
+
+class Line(msgspec.Struct):
+    """All bookings of one order, or those of one instrument and kind that had no order."""
+
+    order: str
+    """The order's id in its replay, or empty."""
+    at: int
+    instrument: str
+    what: str
+    quantity: Decimal = ZERO
+    """Negative if sold."""
+    price: float | None = None
+    """Average price."""
+    notional: Decimal = ZERO
+    """Negative if sold."""
+    cost: Decimal = ZERO
+    """Fees or funding paid."""
+
+
+class Changed(msgspec.Struct, frozen=True):
+    """An order before and after a step. A side is null if that replay did not trade it."""
+
+    at: int
+    instrument: str
+    what: str
+    amount: Decimal
+    before: Line | None = None
+    after: Line | None = None
+
+
+class Account:
+    """The record of one replay."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self.orders: dict[str, OrderRequested] = {}
+        self.lines: dict[str, Line] = {}
+        self.positions: dict[str, PositionChanged] = {}
+        self.refused: set[str] = set()
+        """Ids of the commands that had no effect."""
+        self.has_rule_failed = False
+        self.units: dict[str, Decimal] = {}
+        """Last value of one unit, by instrument."""
+        self.profit = ZERO
+        """Equity less the money paid in."""
+
+    def note(self, emitted: Iterable[Event]) -> None:
+        """Record orders, positions, failures and refusals."""
+        for event in emitted:
+            if isinstance(event, OrderRequested):
+                self.orders[event.id] = event
+            elif isinstance(event, PositionChanged):
+                self.positions[event.instrument] = event
+            elif isinstance(event, RuleFailed):
+                self.has_rule_failed = True
+            elif isinstance(event, BookChangeRefused):
+                self.refused.add(event.cause)
+            elif isinstance(event, AlertRaised) and event.refuses:
+                self.refused.add(event.refuses)
+
+    def book(self, entry: Event, emitted: Iterable[Event], desk: Desk) -> None:
+        """Record a journal entry if the desk has booked it."""
+        if not isinstance(entry, Booking) or not any(isinstance(each, PositionChanged) for each in emitted):
+            return
+        line = self._line(entry)
+        if isinstance(entry, FundingPaid):
+            line.cost += entry.amount
+            return
+        quantity, multiplier = entry.quantity, desk.book.instruments[desk.features.index_of[entry.key]].multiplier
+        if isinstance(entry, OrderFilled):
+            quantity = quantity if entry.side == "buy" else -quantity
+            line.cost += entry.fee
+        line.quantity += quantity
+        line.notional += quantity * entry.price * multiplier
+        line.price = float(line.notional / line.quantity / multiplier) if line.quantity else None
+
+    def _line(self, entry: Booking) -> Line:
+        if not isinstance(entry, OrderFilled):
+            what = "funding" if isinstance(entry, FundingPaid) else f"{entry.reason} in coins"
+        elif order := self.orders.get(entry.order):
+            line = Line(order.id, entry.occurred_at, entry.key, f"{order.side} {order.purpose}")
+            return self.lines.setdefault(order.id, line)
+        else:
+            what = f"{entry.side} {forced_by(entry.order) or 'outside the book'}"
+        return self.lines.setdefault(f"{entry.key} {what}", Line("", entry.occurred_at, entry.key, what))
+
+    def mark(self, desk: Desk) -> None:
+        """Record a desk's last prices and its profit."""
+        self.units |= {name: desk.portfolio.unit(k) for name, k in desk.features.index_of.items()}
+        self.profit = plain(desk.portfolio.equity() - desk.book.cash)
+
+    def revalued(self, instrument: str, unit: Decimal) -> Decimal:
+        """Return how much more the open position is worth at this replay's last price than at `unit`."""
+        position = self.positions.get(instrument)
+        return position.quantity * (self.units[instrument] - unit) if position else ZERO
+
+
+def changes(before: Account, after: Account, units: Mapping[str, Decimal], within_ns: int, end: int) -> list[Changed]:
+    """Return the orders and payments whose worth differs between two replays, in order of time."""
+
+    def worth(line: Line | None) -> Decimal:
+        return line.quantity * units[line.instrument] - line.notional - line.cost if line else ZERO
+
+    found = [
+        Changed(line.at, line.instrument, line.what, plain(worth(new) - worth(old)), old, new)
+        for old, new in _pairs(before, after, within_ns)
+        if (line := new or old)
+    ]
+    for name, unit in units.items():
+        amount = plain(after.revalued(name, unit) - before.revalued(name, unit))
+        found.append(Changed(end, name, "last price of the open position", amount))
+    return sorted((each for each in found if each.amount), key=lambda each: each.at)
+
+
+def _pairs(before: Account, after: Account, within_ns: int) -> Iterator[tuple[Line | None, Line | None]]:
+    left = dict(before.lines)
+    others = Counterparts((order for order in before.orders.values() if order.id in left), within_ns)
+    for name, line in sorted(after.lines.items(), key=lambda item: item[0] not in left):  # equal ids first
+        if not line.order:
+            yield left.pop(name, None), line
+        else:
+            twin = others.take(after.orders[name])
+            yield left.pop(twin.id) if twin else None, line
+    for line in left.values():
+        yield line, None

@@ -1,0 +1,123 @@
+"""Reads the export of a live book, and finds the session's counterpart of an event in a replay."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from operator import attrgetter
+from pathlib import Path
+
+import numpy as np
+
+from quorum.agents.frame import Frame
+from quorum.replay.audit.live import read_journal
+from quorum.replay.engine import CLOCK_RANK
+from quorum.replay.log import JOURNAL, matches_sums
+from quorum.replay.rundir import RunDir
+from quorum.research.gap.market import FRAME_ROWS, Market
+from quorum.schemas.base import E, Event
+from quorum.schemas.book.book import book_of
+from quorum.schemas.errors import ArchiveError, DivergedError
+from quorum.schemas.events.decisions import ConfirmationRequested
+from quorum.schemas.events.execution import FundingPaid, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
+from quorum.schemas.topics import TOPIC_OF
+
+Timed = tuple[int, int, Event]
+"""When a replay journals an event, its rank among the events of that time, and the event."""
+NOT_LIVE = "is not a live session from `quorum books export`; to compare two backtests, name both"
+
+
+class Session:
+    """A live session in memory, from its first settings to its last journal entry."""
+
+    def __init__(self, folder: Path) -> None:
+        """Raise ArchiveError if the folder is not a live session, and DivergedError if its log was altered."""
+        self._run = RunDir(folder)
+        newest, journal = self._run.book(), folder / "log" / f"{JOURNAL}.jsonl"
+        if not journal.is_file():
+            raise ArchiveError(f"{folder}: {NOT_LIVE}")
+        if not matches_sums(folder):
+            raise DivergedError(f"{folder}: its log does not match log/SHA256SUMS; export the book again")
+        changes = self.derived(BookChanged)
+        self.books = {change.seq: book_of(change.settings) for change in changes} or {0: newest}
+        """All versions of the settings, by the journal entry from which they applied."""
+        self.first_seq, self.book = next(iter(self.books.items()))
+        self.instruments = {each.id: each for book in self.books.values() for each in book.instruments}
+        self.entries: list[Event] = []
+        """The journal without its market data."""
+        self.start = self.end = 0
+        frames, ranks = zip(*self._split(read_journal(journal)), strict=True)
+        self.market = Market(Frame.joined(frames, tuple(self.instruments)), np.concatenate(ranks))
+        if not len(self.market.frame):
+            raise ArchiveError(f"{folder}: {NOT_LIVE}")
+        self.orders = self.derived(OrderRequested)
+        rates = {rate.id for rate in self.journaled(FundingSettled)}
+        self.has_real_funding = any(paid.cause not in rates for paid in self.journaled(FundingPaid))
+        """Whether a real venue charged funding. The simulated one names a rate as the cause of each payment."""
+        self.confirmations = {each.id: each for each in self.derived(ConfirmationRequested)}
+
+    def _split(self, journal: Iterable[Event]) -> Iterator[Market]:
+        """Yield the market data as columns, and keep the other entries."""
+        rows: list[Event] = []
+        for entry in journal:
+            if entry.seq < self.first_seq:
+                continue
+            self.start, self.end = self.start or entry.observed_at, entry.observed_at
+            if type(entry) not in MARKET_EVENTS:
+                self.entries.append(entry)
+            elif entry.key in self.instruments:
+                rows.append(entry)
+            if len(rows) == FRAME_ROWS:
+                yield self._columns(rows)
+                rows = []
+        yield self._columns(rows)
+
+    def _columns(self, rows: Sequence[Event]) -> Market:
+        return Market(Frame.of_events(rows, tuple(self.instruments)), np.array([*map(live_rank, rows)], np.int64))
+
+    def derived(self, kind: type[E]) -> list[E]:
+        """Return the events of one type that the desk emitted, in order."""
+        return sorted(self._run.events(TOPIC_OF[kind], kind), key=attrgetter("seq"))
+
+    def journaled(self, kind: type[E]) -> list[E]:
+        """Return the journal's entries of one type."""
+        return [entry for entry in self.entries if isinstance(entry, kind)]
+
+
+def live_rank(entry: Event) -> int:
+    """Return a rank that keeps the journal's order, after the events that only a replay has."""
+    return CLOCK_RANK + entry.seq
+
+
+def nearest(events: Sequence[E], at: int) -> E | None:
+    """Return the event that was observed closest to a time, of events in order of time."""
+    after = bisect_left(events, at, key=attrgetter("observed_at"))
+    return min(events[max(0, after - 1) : after + 1], key=lambda each: abs(each.observed_at - at), default=None)
+
+
+class Counterparts:
+    """Pairs orders with those of another replay, each once. Ids differ as soon as an order has another cause."""
+
+    def __init__(self, orders: Iterable[OrderRequested], within_ns: int) -> None:
+        """Offer these orders, which are in order of time."""
+        self._within_ns = within_ns
+        self._by_id = {order.id: order for order in orders}
+        self._by_kind: dict[tuple[str, ...], list[OrderRequested]] = {}
+        for order in self._by_id.values():
+            self._by_kind.setdefault(_kind(order), []).append(order)
+
+    def take(self, order: OrderRequested) -> OrderRequested | None:
+        """Return the order of the same instrument, side and role that has the same id, or else is near in time."""
+        alike, found = self._by_kind.get(_kind(order), []), self._by_id.get(order.id)
+        if found is None or _kind(found) != _kind(order):
+            found = nearest(alike, order.observed_at)
+            if found is None or abs(found.observed_at - order.observed_at) > self._within_ns:
+                return None
+        alike.remove(found)
+        return self._by_id.pop(found.id)
+
+
+def _kind(order: OrderRequested) -> tuple[str, ...]:
+    return order.instrument, order.side, order.role

@@ -1,0 +1,189 @@
+"""The simulated exchange, made more like the session's venue with each step: delays, fees, prices, rejections."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.rules.money import ZERO, plain, quantize
+from quorum.agents.rules.order import PROTECTIVE
+from quorum.replay.engine import FILLS_RANK
+from quorum.replay.exchange.costs import FEE_STEP
+from quorum.replay.exchange.matching import Hit, Liquidity, Working
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.exchange.trading import WOULD_TAKE
+from quorum.research.gap.session import Counterparts, Session, Timed, live_rank, nearest
+from quorum.research.gap.steps import Step
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import (
+    CancelRequested,
+    FundingPaid,
+    OrderAnswer,
+    OrderCanceled,
+    OrderFilled,
+    OrderRejected,
+    OrderRequested,
+)
+
+
+class _Queue:
+    """Keeps an instrument's orders, or its fills, in order. An entry that overtook its exit would trip a breaker."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, tuple[tuple[int, int], bool]] = {}
+
+    def place(self, instrument: str, wanted: tuple[int, int], *, is_recorded: bool) -> tuple[int, int]:
+        """Return the time and rank of the next event. It overtakes the last only if both did so in the session."""
+        last, was_recorded = self._last.get(instrument, (wanted, True))
+        place = wanted if is_recorded and was_recorded else max(wanted, last)
+        self._last[instrument] = place, is_recorded
+        return place
+
+
+class Reports:
+    """What the session's venue reported, looked up by the orders of one replay."""
+
+    def __init__(self, session: Session) -> None:
+        """Index the reports by order."""
+        self._end = session.end
+        self._counterparts = Counterparts(session.orders, session.book.features.bar_s * NS_PER_S)
+        self._twins: dict[str, str] = {}
+        self._ways_back: dict[str, int] = {}
+        self._cancels = {cancel.order: cancel for cancel in reversed(session.derived(CancelRequested))}
+        self._answers: dict[str, list[OrderAnswer]] = {order.id: [] for order in session.orders}
+        self._fills: dict[tuple[str, str], list[OrderFilled]] = {}
+        self._by_id = {each.id: each for each in session.entries if isinstance(each, OrderAnswer | FundingPaid)}
+        for each in self._by_id.values():
+            if isinstance(each, OrderAnswer) and each.order in self._answers:
+                self._answers[each.order].append(each)
+                if isinstance(each, OrderFilled):
+                    self._fills.setdefault((each.key, each.liquidity), []).append(each)
+        self._answered = [each for each in session.orders if self._answers[each.id] and each.role not in PROTECTIVE]
+        """Orders that show the delay. An executor holds stops and targets back until their entry fills."""
+        self._outward, self._back = _Queue(), _Queue()
+        self.held = {each.cause: each.quantity for each in session.derived(PositionChanged)}
+        """The session's position after each booking."""
+
+    def of(self, order: str) -> list[OrderAnswer]:
+        """Return the reports on the counterpart of a replay's order."""
+        return self._answers.get(self._twins.get(order, ""), [])
+
+    def fills(self, order: str, at: int) -> list[OrderFilled]:
+        """Return the counterpart's fills that occurred at this time, or else all of them."""
+        fills = [each for each in self.of(order) if isinstance(each, OrderFilled)]
+        return [fill for fill in fills if fill.occurred_at == at] or fills
+
+    def nearest_fill(self, instrument: str, liquidity: Liquidity, at: int) -> list[OrderFilled]:
+        """Return the fill that shows what the venue charged around this time, if there is one."""
+        found = nearest(self._fills.get((instrument, liquidity), []), at)
+        return [found] if found else []
+
+    def order_delay(self, order: OrderRequested, assumed_ns: int) -> int:
+        """Pair a new order, and return how long its counterpart, or else the nearest order, took to the venue."""
+        twin = self._counterparts.take(order)
+        if twin:
+            self._twins[order.id] = twin.id
+        delay, self._ways_back[order.id] = self._delays(twin or nearest(self._answered, order.observed_at), assumed_ns)
+        if order.role in PROTECTIVE or delay == self._end:
+            return delay
+        arrives_at, _ = self._outward.place(order.key, (order.observed_at + delay, 0), is_recorded=twin is not None)
+        return arrives_at - order.observed_at
+
+    def cancel_delay(self, request: CancelRequested, assumed_ns: int) -> int:
+        """Return how long a cancel takes. One that lost against a fill left no report, but came after that fill."""
+        delay, _ = self._delays(nearest(self._answered, request.observed_at), assumed_ns)
+        if sent := self._cancels.get(self._twins.get(request.order, "")):
+            for answer in self.of(request.order):
+                took = answer.occurred_at - sent.observed_at
+                if isinstance(answer, OrderCanceled) and answer.reason == sent.reason:
+                    return max(0, took)
+                delay = max(delay, took + 1)
+        return delay
+
+    def _delays(self, live: OrderRequested | None, assumed_ns: int) -> tuple[int, int]:
+        """Return how long an order took to the venue, and its first report back."""
+        if live is None:
+            return assumed_ns, assumed_ns
+        answers = self._answers[live.id]
+        if not answers:
+            return self._end, 0  # it never arrives
+        arrived_at = max(live.observed_at, min(answer.occurred_at for answer in answers))
+        return arrived_at - live.observed_at, answers[0].observed_at - arrived_at
+
+    def timed(self, report: Event) -> Timed:
+        """Return when the desk gets a report: when the session did, or else as late as the order's first one."""
+        order = report.order if isinstance(report, OrderAnswer) else ""
+        alike = (each for each in (self._by_id.get(report.id), *self.of(order)) if isinstance(each, type(report)))
+        live = next((each for each in alike if each.occurred_at == report.occurred_at), None)
+        usual_at = max(report.observed_at, report.occurred_at + self._ways_back.get(order, 0))
+        at, rank = (live.observed_at, live_rank(live)) if live else (usual_at, FILLS_RANK)
+        if isinstance(report, OrderFilled):
+            at, rank = self._back.place(report.key, (at, rank), is_recorded=live is not None)
+        return at, rank, report
+
+
+class Venue(SimulatedExchange):
+    """The exchange of one step. Before `Step.ORDER_DELAYS` it is that of any backtest."""
+
+    def __init__(self, book: Book, reports: Reports, step: Step) -> None:
+        """Start without positions."""
+        super().__init__(book)
+        self._reports, self._step = reports, step
+
+    def submit(self, order: OrderRequested) -> list[Event]:
+        """Submit an order so that it takes as long as in the session."""
+        if self._step >= Step.ORDER_DELAYS:
+            extra_ns = self._reports.order_delay(order, self._latency_ns) - self._latency_ns
+            order = replace(order, observed_at=order.observed_at + extra_ns)
+        return super().submit(order)
+
+    def cancel(self, request: CancelRequested) -> list[Event]:
+        """Send a cancel so that it takes as long as in the session."""
+        if self._step >= Step.ORDER_DELAYS:
+            extra_ns = self._reports.cancel_delay(request, self._latency_ns) - self._latency_ns
+            request = replace(request, observed_at=request.observed_at + extra_ns)
+        return super().cancel(request)
+
+    def charge(self, paid: FundingPaid, held: Decimal) -> FundingPaid:
+        """Return a payment of the session, scaled to the position that this replay holds."""
+        live = self._reports.held.get(paid.id)
+        if live and live != held:
+            paid = replace(paid, amount=quantize(paid.amount * held / live, FEE_STEP))
+        self._state.spent += paid.amount
+        self._review()
+        return paid
+
+    def _refusal(self, order: OrderRequested, index: int) -> str:
+        for answer in self._reports.of(order.id) if self._step >= Step.REJECTIONS else ():
+            if isinstance(answer, OrderRejected) and answer.reason != WOULD_TAKE:  # which the next row decides
+                return answer.reason or "rejected"
+        return super()._refusal(order, index)
+
+    def _price(self, order: Working, hit: Hit, at: int) -> Decimal:
+        fills = self._fills(order, at, order.open) if self._step >= Step.PRICES else []
+        if not fills:
+            return super()._price(order, hit, at)
+        average = _value(fills) / sum(fill.quantity for fill in fills)
+        return quantize(average, self._instruments[order.index].tick_size * FEE_STEP)
+
+    def _fee(self, order: Working, hit: Hit, at: int, price: Decimal, quantity: Decimal) -> Decimal:
+        instrument = self._instruments[order.index]
+        if self._step >= Step.FEE_RATES:
+            fills = self._fills(order, at, order.open + quantity)
+            fills = fills or self._reports.nearest_fill(instrument.id, hit.liquidity, at)
+            costs = self._costs[order.index]
+            if any(x.fee != costs.fee(x.price, x.quantity, instrument.multiplier, hit.liquidity) for x in fills):
+                return plain(quantize(sum(fill.fee for fill in fills) * price * quantity / _value(fills), FEE_STEP))
+        return super()._fee(order, hit, at, price, quantity)
+
+    def _fills(self, order: Working, at: int, unfilled: Decimal) -> list[OrderFilled]:
+        """Return the session's fills that stand for this one. Many trades can share one time."""
+        fills = self._reports.fills(order.request.id, at)
+        return [x for x in fills if x.occurred_at == at and x.quantity + x.leaves_quantity == unfilled] or fills
+
+
+def _value(fills: list[OrderFilled]) -> Decimal:
+    return sum((fill.price * fill.quantity for fill in fills), ZERO)

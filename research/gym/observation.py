@@ -1,0 +1,68 @@
+"""What a policy sees. Everything but the candles is read from the desk, which has seen no later data."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+from msgspec.structs import replace
+
+from quorum.agents.analysts import Analysts
+from quorum.agents.features import MAX_TEXTS
+from quorum.agents.frame import Floats
+from quorum.agents.pipeline import Desk
+from quorum.research.gym.market import CANDLES
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import AnalystSettings, Book
+from quorum.schemas.events.control import ClockTicked
+
+Observation = dict[str, Any]
+LARGEST = float(np.finfo(np.float32).max)
+"""Stands for no bound. Gymnasium warns of infinite ones."""
+_BLOCKS = ((0x20, 0x7F), (0xA1, 0x180), (0x2010, 0x2028), (0x20A0, 0x20C0))
+CHARACTERS = "\n" + "".join(chr(code) for block in _BLOCKS for code in range(*block))
+"""A text space lists its characters. These are Latin letters, digits, punctuation and currency signs."""
+_UNLISTED = re.compile(f"[^{re.escape(CHARACTERS)}]")
+
+
+def observation_space(book: Book) -> spaces.Dict:
+    """Return the space of `Observer.observe`."""
+    return spaces.Dict(
+        candles=spaces.Box(0.0, LARGEST, (CANDLES, 5), np.float64),
+        sentiment=spaces.Box(np.array([-1.0, 0.0]), np.array([1.0, MAX_TEXTS]), dtype=np.float64),
+        news=spaces.Text(book.text.max_texts * (book.text.max_chars + 1), min_length=0, charset=CHARACTERS),
+        account=spaces.Box(-LARGEST, LARGEST, (5,), np.float64),
+    )
+
+
+class Observer:
+    """Watches a desk. Analysts that never ask choose the texts, so a policy reads what a voter would."""
+
+    def __init__(self, desk: Desk) -> None:
+        """Start without texts."""
+        self._desk, self._capital = desk, float(desk.book.cash)
+        silent = replace(desk.book, analysts=AnalystSettings(models=("policy",), on_news=False))
+        self._analysts = Analysts(silent, desk.features, desk.rollout, lambda *_: ())
+        self._handlers = {kind: each for kind, each in self._analysts.handlers().items() if kind is not ClockTicked}
+
+    def apply(self, event: Event) -> None:
+        """Follow texts and their fact checks."""
+        if handler := self._handlers.get(type(event)):
+            list(handler(event))  # it may be a generator
+
+    def observe(self, candles: Floats, now: int, wanted: float) -> Observation:
+        """Return the observation at `now`. `wanted` is the position that the policy chose last."""
+        desk, portfolio = self._desk, self._desk.portfolio
+        instrument = desk.features.instruments[0]
+        count, tone = desk.features.tone(instrument, now)
+        news = "\n".join(" ".join(part.text.split()) for part in self._analysts.text_parts(instrument, now))
+        held = portfolio.exposures.item(0) * portfolio.prices.item(0)
+        amounts = held, held - float(portfolio.state.positions[0].cost), held + portfolio.cash_float
+        return {
+            "candles": candles,
+            "sentiment": np.array((tone, count)),
+            "news": _UNLISTED.sub("?", news),
+            "account": np.array([wanted, desk.orders.state.heading.item(0), *(x / self._capital for x in amounts)]),
+        }

@@ -1,0 +1,85 @@
+"""Splits examples so that nothing in a later split can be learned from an earlier one.
+
+Examples with a time are split by it. One whose answer was known only after the next split began is purged (Lopez de
+Prado 2018, Advances in Financial Machine Learning, ch. 7). Where two splits share a prompt or a similar text, the
+earlier split loses its example, so that the test is never thinned by what was trained.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+import numpy as np
+
+from quorum.agents.frame import Floats
+from quorum.agents.text.similarity import DIMENSIONS, sketch
+from quorum.connectors.voters.finance.features import tokens
+from quorum.research.learning.data.examples import SPLITS, Example, Split
+from quorum.research.learning.data.headlines import split_of
+
+SIMILAR = 0.75
+"""Cosine from which two texts are near-duplicates, as for a book with strict defences."""
+BLOCK_TEXTS = 1024
+
+
+def default_starts(examples: Iterable[Example]) -> tuple[int, int]:
+    """Return the times from which the newest fifth and the newest tenth of the dated examples follow; 0 if none."""
+    times = sorted(example.at for example in examples if example.at)
+    return (times[len(times) * 8 // 10], times[len(times) * 9 // 10]) if times else (0, 0)
+
+
+def split_examples(
+    examples: Iterable[Example], validation_from: int, test_from: int
+) -> tuple[dict[Split, list[Example]], Counter[str]]:
+    """Return the splits, each in time order, and the number of dropped examples by reason."""
+    splits: dict[Split, list[Example]] = {split: [] for split in SPLITS}
+    dropped: Counter[str] = Counter()
+    for example in sorted(examples, key=lambda each: each.at):
+        if not example.prompt:
+            dropped["nothing to read"] += 1
+        elif not example.at:
+            splits[split_of(example.texts[0])].append(example)
+        elif example.at >= test_from:
+            splits["test"].append(example)
+        elif example.until >= (validation_from if example.at < validation_from else test_from):
+            dropped["outcome reaches into the next split"] += 1
+        else:
+            splits["train" if example.at < validation_from else "validation"].append(example)
+    later_prompts: set[str] = set()
+    later_texts: list[str] = []
+    for split in reversed(SPLITS):
+        found = splits[split]
+        first = {(each.kind, each.prompt): each for each in reversed(found) if each.prompt not in later_prompts}
+        distinct = [each for each in found if first.get((each.kind, each.prompt)) is each]
+        leaking = _similar(_texts(distinct), later_texts)
+        splits[split] = [each for each in distinct if leaking.isdisjoint(each.texts)]
+        dropped["same prompt as another"] += len(found) - len(distinct)
+        dropped["text similar to one in a later split"] += len(distinct) - len(splits[split])
+        later_prompts.update(each.prompt for each in splits[split])
+        later_texts += _texts(splits[split])
+    return splits, +dropped
+
+
+def _texts(examples: Iterable[Example]) -> list[str]:
+    return list(dict.fromkeys(text for example in examples for text in example.texts))
+
+
+def _similar(texts: Sequence[str], others: Sequence[str]) -> set[str]:
+    """Return the texts that are near-duplicates of any of the others. Sums of small integers are exact as floats."""
+    if not others:
+        return set()
+    theirs = _sketches(others)
+    their_squares, found = (theirs * theirs).sum(axis=1), set[str]()
+    for start in range(0, len(texts), BLOCK_TEXTS):
+        block = texts[start : start + BLOCK_TEXTS]
+        ours = _sketches(block)
+        products, squares = ours @ theirs.T, np.outer((ours * ours).sum(axis=1), their_squares)
+        is_alike = (products > 0) & (products * products >= SIMILAR**2 * squares)
+        found.update(block[i] for i in np.flatnonzero(is_alike.any(axis=1)).tolist())
+    return found
+
+
+def _sketches(texts: Iterable[str]) -> Floats:
+    rows = b"".join(sketch([token.word for token in tokens(text)]) for text in texts)
+    return np.frombuffer(rows, np.int8).reshape(-1, DIMENSIONS).astype(np.float64)

@@ -1,0 +1,87 @@
+"""Examples from the questions of a run, answered by what the price did next, or by a teacher."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from quorum.connectors.models.mask.question import as_shown
+from quorum.connectors.models.own.short import VOTES, short_prompt, shown
+from quorum.replay.log import JOURNAL
+from quorum.replay.rundir import RunDir
+from quorum.research.learning.data.examples import Example, Kind
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.verdicts import Action, PricePart, VerdictGiven, VerdictRequested
+
+LATE_SHARE = 0.5
+"""An outcome may be measured this share of its horizon late. After a longer gap in the data, it has none."""
+
+
+def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Example | None]:
+    """Yield each question with the action that would have paid after costs, or None if its outcome is unknown.
+
+    The later price is that of the first question after the horizon, so both prices cite a market event.
+    """
+    book = run.book()
+    questions = {request.question: request for request in run.events("verdict-requests", VerdictRequested)}
+    for instrument in book.instruments:
+        cost_pct = round_trip_bps(book, instrument.id) / 100
+        asked = [request for request in questions.values() if request.instrument == instrument.id]
+        times = [request.observed_at for request in asked]
+        for request in asked:
+            due = request.observed_at + horizon_ns
+            later = bisect_left(times, due)
+            if later == len(asked) or times[later] > due + LATE_SHARE * horizon_ns:
+                yield None
+                continue
+            before, after = _price(request), _price(asked[later])
+            if after.observed_at <= request.observed_at:
+                yield None
+                continue
+            return_pct = 100 * (after.close / before.close - 1)
+            action: Action = "HOLD" if abs(return_pct) <= cost_pct else "BUY" if return_pct > 0 else "SELL"
+            example = _example("outcome", request, action, source, (before.cites, after.cites), times[later])
+            yield replace(example, return_pct=return_pct, cost_pct=cost_pct)
+
+
+def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[Example]:
+    """Yield the answers of one model, except abstentions. Raises ArchiveError if the run did not ask it."""
+    asked = run.book().asked
+    if teacher not in asked:
+        raise ArchiveError(f"{run.root}: did not ask {teacher!r}, only {', '.join(asked)}; name one of those")
+    requests = {each.id: each for each in run.events("verdict-requests", VerdictRequested) if each.model == teacher}
+    for verdict in run.events(JOURNAL, VerdictGiven):
+        if verdict.cause in requests and (verdict.confidence or verdict.action != "HOLD"):
+            example = _example(
+                "teacher", requests[verdict.cause], verdict.action, source, (verdict.id,), verdict.observed_at
+            )
+            yield replace(example, cost_usd=float(verdict.cost_usd))
+
+
+def _price(request: VerdictRequested) -> PricePart:
+    return next(part for part in request.prompt if isinstance(part, PricePart))
+
+
+def _example(
+    kind: Kind, request: VerdictRequested, action: Action, source: str, events: Sequence[str], until: int
+) -> Example:
+    return Example(
+        kind=kind,
+        prompt=short_prompt(*shown(as_shown(request))),
+        answer=VOTES[action],
+        source=source,
+        events=(request.id, *events),
+        at=request.observed_at,
+        until=until,
+        texts=tuple(shown(request)[1]),
+        request=request,
+    )
+
+
+def round_trip_bps(book: Book, instrument: str) -> float:
+    """Return the fees and slippage of entering and leaving a position with market orders."""
+    venue = book.venue.at(instrument)
+    return 2 * (venue.taker_bps + venue.slippage_bps)

@@ -1,0 +1,89 @@
+"""Scores of votes, with 95 % intervals from a seeded bootstrap.
+
+Every voter is scored on the same draws, so the difference between two has a paired interval.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from quorum.agents.frame import Floats, Ints
+from quorum.agents.rules.accuracy import BINS
+from quorum.reports.measures.intervals import effective_size, wilson
+from quorum.research.bootstrap import SAMPLES, stationary_indices
+from quorum.research.learning.card import Metric
+
+SIDES = (1, 0, -1)
+"""BUY, HOLD and SELL."""
+OVERLAPS_PER_BLOCK = 4
+DIGITS = 4
+
+
+class Drawn(NamedTuple):
+    """A score on the cases as they are, followed by its value in each draw of the bootstrap."""
+
+    values: Floats
+    cases: int
+
+    def metric(self) -> Metric:
+        """Return the score with its percentile interval. There must be a case."""
+        value, drawn = self.values[0], self.values[1:]
+        low, high = np.nanquantile(drawn, (0.025, 0.975))
+        return _rounded(value, low, high, self.cases)
+
+    def minus(self, other: Drawn) -> Drawn:
+        """Return the difference from another voter's score."""
+        return Drawn(self.values - other.values, min(self.cases, other.cases))
+
+
+class Draws:
+    """How often each case occurs in each draw. Blocks keep together the cases whose outcomes overlap."""
+
+    def __init__(self, cases: int, overlap: float = 0.0) -> None:
+        """`overlap` is the mean number of cases that share a price move; 0 if cases are independent."""
+        block = max(cases ** (1 / 3), OVERLAPS_PER_BLOCK * overlap) if overlap else 1.0
+        rows = stationary_indices(cases, SAMPLES, block=block)
+        self._counts = np.array([np.ones(cases), *(np.bincount(row, minlength=cases) for row in rows)])
+
+    def mean(self, values: Floats | NDArray[np.bool_], among: Floats | NDArray[np.bool_] | None = None) -> Drawn:
+        """Return the mean of the values. `among` selects or weighs them."""
+        chosen = np.ones(len(values)) if among is None else among.astype(np.float64)
+        with np.errstate(invalid="ignore"):
+            return Drawn(self._counts @ (values * chosen) / (self._counts @ chosen), int(np.count_nonzero(chosen)))
+
+    def perplexity(self, losses: Floats) -> Drawn:
+        """Return e to the mean of these losses per token."""
+        return Drawn(np.exp(self.mean(losses).values), len(losses))
+
+    def macro_f1(self, labels: Ints, votes: Ints) -> Drawn:
+        """Return the mean F1 score of the three sides. A side that is neither a label nor a vote scores 0."""
+        hits = self._counts @ np.array([(labels == side) & (votes == side) for side in SIDES], np.float64).T
+        both = self._counts @ np.array([1.0 * (labels == side) + (votes == side) for side in SIDES]).T
+        return Drawn((2 * hits / np.maximum(both, 1)).mean(axis=1), len(labels))
+
+    def calibration_error(self, confidence: Floats, is_right: NDArray[np.bool_]) -> Drawn:
+        """Return the mean distance between confidence and hit rate, over tenths of confidence (ECE).
+
+        Abstentions are left out. Noise only adds to a distance, so a well calibrated voter's interval leans upwards.
+        """
+        tenth = np.minimum((confidence * BINS).astype(np.int64), BINS - 1)
+        gaps = [self.mean((confidence - is_right) * (tenth == k), among=confidence > 0) for k in range(BINS)]
+        return Drawn(np.abs([gap.values for gap in gaps]).sum(axis=0), gaps[0].cases)
+
+
+def overlap_of(starts: Ints, ends: Ints) -> float:
+    """Return how many of these spans cover the same move, on average."""
+    return len(starts) / effective_size(starts, ends)
+
+
+def rate(happened: NDArray[np.bool_]) -> Metric:
+    """Return a share with Wilson's interval. A bootstrap would claim certainty where all cases are alike."""
+    share = float(happened.mean())
+    return _rounded(share, *wilson(share, len(happened)), len(happened))
+
+
+def _rounded(value: float, low: float, high: float, cases: int) -> Metric:
+    return Metric(round(float(value), DIGITS), round(float(low), DIGITS), round(float(high), DIGITS), cases)

@@ -1,0 +1,114 @@
+"""Asks trained models, offline voters and constants about examples, and collects their votes as columns."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from quorum.agents.frame import Floats, Ints
+from quorum.agents.rollout.rounds import SIDES
+from quorum.connectors.models.own.llama import LlamaVoter
+from quorum.connectors.models.own.short import opinion_of
+from quorum.connectors.voters import Opinion, Voter
+from quorum.research.learning.data.examples import Example
+from quorum.schemas.events.verdicts import Action, TextPart, VerdictRequested
+
+
+class Said(NamedTuple):
+    """One vote."""
+
+    action: Action
+    confidence: float
+    chances: Mapping[Action, float] | None = None
+    """The probability of each action, from a language model."""
+    is_valid: bool = True
+
+
+Ask = Callable[[Example], Said]
+
+
+class Votes(NamedTuple):
+    """The votes of one voter, a row per example."""
+
+    sides: Ints
+    confidence: Floats
+    is_valid: NDArray[np.bool_]
+    latency_ms: Floats
+    label_chance: Floats | None
+    """The probability given to the example's answer. Only language models have this and the next."""
+    lean: Ints | None
+    """The side of BUY or SELL, whichever is more probable."""
+
+
+def votes_of(ask: Ask, examples: Sequence[Example], on_vote: Callable[[], None]) -> Votes:
+    """Ask a voter about each example."""
+    said, latency_ms = [], []
+    for example in examples:
+        began = time.perf_counter()
+        said.append(ask(example))
+        latency_ms.append(1000 * (time.perf_counter() - began))
+        on_vote()
+    chances = [each.chances for each in said if each.chances is not None]
+    return Votes(
+        sides=sides_of(each.action for each in said),
+        confidence=np.array([each.confidence for each in said]),
+        is_valid=np.array([each.is_valid for each in said]),
+        latency_ms=np.array(latency_ms),
+        label_chance=np.array([of[each.action] for of, each in zip(chances, examples, strict=True)])
+        if chances
+        else None,
+        lean=sides_of("BUY" if of["BUY"] >= of["SELL"] else "SELL" for of in chances) if chances else None,
+    )
+
+
+def sides_of(actions: Iterable[Action]) -> Ints:
+    """Return actions as 1, 0 and -1."""
+    return np.array([SIDES[action] for action in actions], np.int64)
+
+
+def model_asked(model: LlamaVoter) -> Ask:
+    """Ask a model as a book does. Where a book would record a failure, force a vote, so that any model has a score."""
+
+    def ask(example: Example) -> Said:
+        reading = model.read(example.prompt)
+        chances = reading.chances if reading.is_valid else model.forced(example.prompt)
+        opinion = opinion_of(chances, None)
+        return Said(opinion.action, opinion.confidence, chances, reading.is_valid)
+
+    return ask
+
+
+def offline_asked(voter: Voter) -> Ask:
+    """Ask an offline voter the whole question. It sees up to the book's `max_texts`, and all prices."""
+
+    def ask(example: Example) -> Said:
+        said = voter.answer(example.request or _question_about(example.texts[0]), 0.0).said
+        return Said(said.action, said.confidence) if isinstance(said, Opinion) else Said("HOLD", 0.0, is_valid=False)
+
+    return ask
+
+
+def always(action: Action) -> Ask:
+    """Return a voter that always answers with this action, at a confidence of 0."""
+    return lambda _: Said(action, 0.0)
+
+
+def _question_about(text: str) -> VerdictRequested:
+    return VerdictRequested(
+        id="labeled",
+        key="",
+        occurred_at=0,
+        observed_at=0,
+        question="",
+        instrument="",
+        model="",
+        prompt=(TextPart(cites="", observed_at=0, source="", text=text, sentiment=0.0),),
+        prompt_version="",
+        prompt_sha256="",
+        deadline_at=0,
+        trigger="news",
+    )

@@ -1,0 +1,89 @@
+"""The training loop: resumable, with early stopping. On a CPU, a resumed training ends in the same bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from math import isfinite
+from pathlib import Path
+from statistics import fmean
+from typing import Any, NamedTuple
+
+import msgspec
+import torch
+
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.research.learning.data.examples import KINDS, Example
+from quorum.research.learning.lora.network import Network
+from quorum.research.learning.lora.settings import Check, Settings, batches_of, best_of, should_stop
+from quorum.schemas.errors import ArchiveError
+
+WARM_UP_SHARE = 0.05
+MAX_GRADIENT_NORM = 1.0
+
+
+class Progress(NamedTuple):
+    """Where a training stands after a step."""
+
+    step: int
+    steps: int
+    checks: Sequence[Check]
+
+
+def fit(
+    network: Network,
+    train: Sequence[Example],
+    validation: Sequence[Example],
+    settings: Settings,
+    checkpoint: Path,
+    on_step: Callable[[Progress], None],
+) -> list[Check]:
+    """Train from the checkpoint on, if there is one. Leave the best adapter in the network, and return the curves."""
+    encoded = [network.encode(example) for example in train]
+    batches = batches_of([len(each.prompt) + len(each.answer) for each in encoded], settings)
+    tensors = list(network.parameters().values())
+    optimizer = torch.optim.AdamW(tensors, weight_decay=0.0, fused=True)
+    checks: list[Check] = []
+    best = network.copy()
+    if checkpoint.exists():
+        saved = torch.load(checkpoint, map_location="cpu", weights_only=True)
+        network.restore(saved["adapter"])
+        optimizer.load_state_dict(saved["optimizer"])
+        checks, best = msgspec.json.decode(saved["checks"], type=list[Check]), saved["best"]
+    losses: list[float] = []
+    for step in range(checks[-1].step + 1 if checks else 1, len(batches) + 1):
+        if should_stop(checks, settings.patience):
+            break
+        optimizer.param_groups[0]["lr"] = settings.learning_rate * _schedule(step, len(batches))
+        loss = network.losses([encoded[i] for i in batches[step - 1]]).mean()
+        losses.append(loss.item())
+        if not isfinite(losses[-1]):
+            raise ArchiveError(f"the loss is {losses[-1]} at step {step}; train again with a lower --learning-rate")
+        optimizer.zero_grad()
+        loss.backward()
+        torch.nn.utils.clip_grad_norm_(tensors, MAX_GRADIENT_NORM)
+        optimizer.step()
+        if step % settings.check_every == 0 or step == len(batches):
+            checks.append(_check(step, losses, validation, network.measured(validation, settings.batch)))
+            best, losses = network.copy() if best_of(checks) is checks[-1] else best, []
+            state = {"adapter": network.copy(), "best": best, "optimizer": optimizer.state_dict()}
+            _save(checkpoint, state | {"checks": msgspec.json.encode(checks).decode()})
+        on_step(Progress(step, len(batches), checks))
+    network.restore(best)
+    return checks
+
+
+def _schedule(step: int, steps: int) -> float:
+    """Return the share of the learning rate: it rises linearly, then falls linearly towards 0."""
+    warm = max(1.0, WARM_UP_SHARE * steps)
+    return min(step / warm, (steps + 1 - step) / (steps + 1 - warm))
+
+
+def _check(step: int, trained: Sequence[float], validation: Sequence[Example], losses: Sequence[float]) -> Check:
+    pairs = list(zip(validation, losses, strict=True))
+    by_kind = {kind: [loss for example, loss in pairs if example.kind == kind] for kind in KINDS}
+    return Check(step, fmean(trained), fmean(losses), {kind: fmean(each) for kind, each in by_kind.items() if each})
+
+
+def _save(path: Path, state: dict[str, Any]) -> None:
+    with atomic_write(path) as part, part.open("wb") as file:
+        torch.save(state, file)

@@ -1,0 +1,81 @@
+"""Settings of a LoRA training, and the order in which it reads its examples. Neither needs PyTorch."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+import msgspec
+
+from quorum.research.learning.card import Card
+from quorum.research.learning.data.examples import Kind
+
+BUCKET_BATCHES = 32
+"""Examples of so many batches are sorted by length together, so that little of a batch is padding."""
+
+
+class Settings(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything besides the base model, the data and the code that decides which adapter results."""
+
+    seed: int = 0
+    rank: int = 16
+    alpha: int = 32
+    depth: int = 0
+    """Number of the base model's layers to keep, from the bottom; 0 keeps all."""
+    layers: int = 0
+    """Number of top layers to train; 0 trains all."""
+    epochs: int = 1
+    batch: int = 16
+    learning_rate: float = 5e-4
+    check_every: int = 100
+    """Steps between two validations, each followed by a checkpoint."""
+    patience: int = 3
+    """Training stops after so many validations in a row without a new lowest loss."""
+    take: dict[Kind, int] = {}
+    """Maximum number of training examples, by kind."""
+
+    def flat(self) -> dict[str, int | float | str]:
+        """Return the settings as a card lists them."""
+        plain = {name: value for name, value in msgspec.structs.asdict(self).items() if name not in ("seed", "take")}
+        return plain | {f"take.{kind}": count for kind, count in self.take.items()}
+
+
+def settings_of(card: Card) -> Settings:
+    """Return the settings that a model was trained with."""
+    take = {name.removeprefix("take."): count for name, count in card.settings.items() if name.startswith("take.")}
+    return msgspec.convert({**card.settings, "seed": card.seed, "take": take}, Settings)
+
+
+class Check(msgspec.Struct, frozen=True):
+    """One point of the learning curves. Losses are in nats per token of an answer."""
+
+    step: int
+    train_loss: float
+    """Mean since the previous check."""
+    validation_loss: float
+    by_kind: dict[Kind, float]
+    """The validation loss of each kind."""
+
+
+def batches_of(lengths: Sequence[int], settings: Settings) -> list[list[int]]:
+    """Return the examples of each step, by index. The seed alone decides, so a resumed training reads the same."""
+    random, size = Random(settings.seed), settings.batch  # noqa: S311 - not for secrets
+    steps: list[list[int]] = []
+    for _ in range(settings.epochs):
+        order = random.sample(range(len(lengths)), len(lengths))
+        batches = []
+        for start in range(0, len(order), size * BUCKET_BATCHES):
+            bucket = sorted(order[start : start + size * BUCKET_BATCHES], key=lengths.__getitem__)
+            batches += [bucket[i : i + size] for i in range(0, len(bucket), size)]
+        steps += random.sample(batches, len(batches))
+    return steps
+
+
+def best_of(checks: Sequence[Check]) -> Check:
+    """Return the first check with the lowest validation loss."""
+    return min(checks, key=lambda check: check.validation_loss)
+
+
+def should_stop(checks: Sequence[Check], patience: int) -> bool:
+    """Return whether the last `patience` checks have brought no improvement."""
+    return bool(checks) and len(checks) - 1 - checks.index(best_of(checks)) >= patience

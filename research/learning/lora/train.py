@@ -1,0 +1,128 @@
+"""Trains a model into a folder, from the examples to the file that is served."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+import torch
+
+from quorum.connectors.files.locks import lock_file
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.models.own.short import FORM
+from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
+from quorum.research.learning.data.examples import KINDS, VOTING, Example, check_new, read_manifest, read_split, sample
+from quorum.research.learning.evaluation.metrics import Draws
+from quorum.research.learning.lora.base import find_base
+from quorum.research.learning.lora.convert import Quantization, is_convertible
+from quorum.research.learning.lora.curves import write_curves
+from quorum.research.learning.lora.loop import Progress, fit
+from quorum.research.learning.lora.network import Network
+from quorum.research.learning.lora.serving import GGUF, MERGED, write_served
+from quorum.research.learning.lora.settings import Check, Settings
+from quorum.schemas.book.weights import Trained
+from quorum.schemas.errors import ArchiveError
+
+PLAN, CHECKPOINT, ADAPTER = "training.json", "checkpoint.pt", "adapter"
+QUANTIZATION: Quantization = "Q8_0"
+VALIDATION_EXAMPLES = 256
+"""About so many are read at each check, in the proportions of the training examples."""
+FEWEST_OF_A_KIND = 4
+PERPLEXITY_EXAMPLES = 40
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """What a folder is being trained from. A training resumes only with the same."""
+
+    base: str
+    data: str
+    settings: Settings
+
+
+class Result(NamedTuple):
+    """A finished training."""
+
+    checks: Sequence[Check]
+    card: Card | None
+    """None if the base model cannot be converted to GGUF."""
+
+
+def train_lora(
+    base_name: str, data: Path, out: Path, settings: Settings, threads: int | None, on_step: Callable[[Progress], None]
+) -> Result:
+    """Train a model, or resume its training. Raises ArchiveError if `out` contains anything else."""
+    manifest, train = read_manifest(data), sample(read_split(data, "train"), settings.take)
+    validation = _validation(train, read_split(data, "validation"))
+    if not validation:
+        raise ArchiveError(f"{data}: --take leaves no kind with examples for both training and validation; take more")
+    base = find_base(base_name)
+    if threads:
+        torch.set_num_threads(threads)
+    network = Network(base.folder, settings)
+    with _claimed(out, Plan(base.name, manifest.digest, settings)):
+        checks = fit(network, train, validation, settings, out / CHECKPOINT, on_step)
+        if checks:
+            write_curves(out, checks)
+        metrics = _perplexities(network, sample(read_split(data, "test"), settings.take), settings.batch)
+        network.save(out / ADAPTER, out / MERGED)
+        if not is_convertible(base.folder):
+            return Result(checks, None)
+        until = max(example.until for example in (*train, *validation)) if checks else 0  # validation chose the adapter
+        trained = Trained(form=FORM, horizon_ms=manifest.horizon_ms, data_until=until)
+        card = Card(
+            file=GGUF,
+            sha256=write_served(out / MERGED, out, QUANTIZATION, trained),
+            base=base.name,
+            data_sha256=manifest.digest,
+            data_until=until,
+            software=training_software(),
+            seed=settings.seed,
+            settings=settings.flat() | {"device": network.device, "quantization": QUANTIZATION},
+            metrics=metrics,
+        )
+        write_card(out, card)
+    return Result(checks, card)
+
+
+def _validation(train: Sequence[Example], candidates: Sequence[Example]) -> list[Example]:
+    counts = Counter(example.kind for example in train)
+    shares = {kind: max(FEWEST_OF_A_KIND, VALIDATION_EXAMPLES * count // len(train)) for kind, count in counts.items()}
+    return sample(candidates, dict.fromkeys(KINDS, 0) | shares)
+
+
+@contextmanager
+def _claimed(out: Path, plan: Plan) -> Iterator[None]:
+    """Lock a folder that is new, or that an unfinished training with the same plan has left."""
+    path, written = out / PLAN, msgspec.json.format(msgspec.json.encode(plan, order="deterministic")) + b"\n"
+    if (out / CARD).exists():
+        raise ArchiveError(f"{out}: contains a finished model; choose another folder")
+    if not path.exists():
+        check_new(out)
+        out.mkdir(parents=True, exist_ok=True)
+        with atomic_write(path) as part:
+            part.write_bytes(written)
+    with path.open("rb") as file:
+        if file.read() != written:
+            raise ArchiveError(f"{out}: was begun with another base, data or settings; see {PLAN}, or use a new folder")
+        try:
+            lock_file(file)
+        except BlockingIOError:
+            raise ArchiveError(f"{out}: another command is training there; wait until it ends") from None
+        yield
+        (out / CHECKPOINT).unlink(missing_ok=True)
+
+
+def _perplexities(network: Network, test: Sequence[Example], batch: int) -> dict[str, Metric]:
+    """Measure the kinds that are answered with a sentence. llama.cpp's server cannot score a given answer."""
+    found = {}
+    for kind in KINDS:
+        examples = sample(test, dict.fromkeys(KINDS, 0) | {kind: PERPLEXITY_EXAMPLES})
+        if examples and kind not in VOTING:
+            losses = np.array(network.measured(examples, batch))
+            found[f"{kind}.perplexity"] = Draws(len(losses)).perplexity(losses).metric()
+    return found

@@ -1,0 +1,84 @@
+"""Keeps trained models as versions that never change. A version is a read-only folder, named after its card's digest.
+
+The card contains the digest of the weights, so the name covers both.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from shutil import copyfile
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from quorum.connectors.files.code import copy_verified
+from quorum.research.learning.card import CARD, Card, file_sha256, read_card
+from quorum.schemas.book.weights import Weights
+from quorum.schemas.errors import ArchiveError
+
+DIGITS = 8
+READ_ONLY = 0o444
+EVALUATED = "serving.valid"
+"""A metric that every evaluation puts on a card. Training alone adds only perplexities."""
+
+
+class Version(NamedTuple):
+    """A registered model. Books call it by `name`, so no record mixes two versions."""
+
+    folder: Path
+    card: Card
+
+    @property
+    def name(self) -> str:
+        """The family and the start of the digest, such as smol-3fa9c2d1."""
+        return self.folder.name
+
+    @property
+    def family(self) -> str:
+        """The name without the digest."""
+        return self.name.rpartition("-")[0]
+
+    @property
+    def file(self) -> Path:
+        """The file to serve."""
+        return self.folder / self.card.file
+
+
+def register(registry: Path, trained: Path, family: str) -> Version:
+    """Copy an evaluated model into the registry, unless it is there. Raises ArchiveError if it cannot be a voter."""
+    card = read_card(trained)
+    if not re.fullmatch(r"[a-z][a-z0-9-]{0,30}", family):
+        raise ArchiveError(f"{family!r} cannot name a model; use up to 31 lower-case letters, digits and hyphens")
+    if not card.file.endswith(".gguf"):
+        raise ArchiveError(f"{trained}: serves {card.file}, but only a GGUF file can vote")
+    if EVALUATED not in card.metrics:
+        raise ArchiveError(f"{trained}: has not been evaluated; run `quorum models train evaluate` first")
+    folder = registry / f"{family}-{file_sha256(trained / CARD)[:DIGITS]}"
+    if not folder.exists():
+        registry.mkdir(parents=True, exist_ok=True)
+        with TemporaryDirectory(prefix=".", dir=registry) as aside:
+            new, source = Path(aside, folder.name), trained / card.file
+            new.mkdir()
+            copy_verified(Weights(path=str(source), sha256=card.sha256), source, new / card.file)
+            copyfile(trained / CARD, new / CARD)
+            for file in new.iterdir():
+                file.chmod(READ_ONLY)
+            new.rename(folder)
+    return version(registry, folder.name)
+
+
+def version(registry: Path, name: str) -> Version:
+    """Return a version after checking its digest. Raises ArchiveError if it is unknown or has changed."""
+    known = names(registry)
+    if name not in known:
+        raise ArchiveError(f"{registry}: has no version {name!r}; it has {', '.join(known) or 'none'}")
+    folder = registry / name
+    if not name.endswith(f"-{file_sha256(folder / CARD)[:DIGITS]}"):
+        raise ArchiveError(f"{folder / CARD}: has changed; delete the folder and register the model again")
+    return Version(folder, read_card(folder))
+
+
+def names(registry: Path) -> list[str]:
+    """Return the names of all versions, oldest first."""
+    cards = [each for each in registry.glob(f"*/{CARD}") if re.search(rf"-[0-9a-f]{{{DIGITS}}}$", each.parent.name)]
+    return [each.parent.name for each in sorted(cards, key=lambda each: (each.stat().st_mtime_ns, each))]

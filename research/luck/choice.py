@@ -1,0 +1,165 @@
+"""A run, and the runs that it was chosen from: all that a verdict needs apart from the log of trials.
+
+Sweeps and experiments store their choice, so that `quorum explain` can judge it again after more trials. A folder may
+come from anyone; reading it runs no code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from quorum.agents.frame import Floats, Ints
+from quorum.connectors.files.parquet import read_parquet
+from quorum.connectors.files.plain import check_plain
+from quorum.replay.rundir import BOOK, RunDir
+from quorum.replay.sweep import Outcome
+from quorum.replay.trials import Trial, count_trials
+from quorum.reports.measures.caveats import of_intervals
+from quorum.reports.measures.comparison import ranked
+from quorum.reports.measures.curves import counted_days, returns_on, returns_per_year
+from quorum.reports.pages.compare import Finished
+from quorum.reports.pages.results import priced_of, trial_of_run
+from quorum.research.luck.verdict import Verdict, judge
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import ArchiveError, QuorumError
+
+RETURNS, CHOSEN = "daily_returns.parquet", "chosen.json"
+MAX_TRIALS = 10**12
+NO_RESULT = Verdict(finding="unknown", sentence="No run has a result to judge.", days=0, trials=0)
+
+
+class Chosen(msgspec.Struct, frozen=True, kw_only=True):
+    """Contents of `chosen.json`."""
+
+    row: int
+    name: str
+    trades: int | None
+    periods_per_year: Annotated[int, msgspec.Meta(ge=1, le=365)]
+    trials: tuple[Trial | None, ...]
+    """The trial of each row; null if it never traded."""
+    trials_then: Annotated[int, msgspec.Meta(le=MAX_TRIALS)] = 0
+    """The count when the folder was written. It still holds on a machine with another log."""
+    caveats: tuple[str, ...] = ()
+
+
+class Choice(NamedTuple):
+    """The daily returns of competing runs, and which one was chosen."""
+
+    chosen: Chosen
+    rows: list[int]
+    """For each column of `returns`, the run's row in the table of results, from 0."""
+    days: Ints
+    returns: Floats
+    market: Floats
+
+    def verdict(self, other_trials: int = 0) -> Verdict:
+        """Judge the chosen run against the log of trials as it is now, and `other_trials` that it lacks."""
+        if not 0 <= other_trials <= MAX_TRIALS:
+            raise QuorumError(f"there cannot be {other_trials:,} other trials; use 0 to {MAX_TRIALS:,}")
+        chosen = self.chosen
+        trials = max(count_trials(chosen.trials), chosen.trials_then) + other_trials
+        column = self.rows.index(chosen.row)
+        yearly = returns_per_year(self.days, chosen.periods_per_year)
+        verdict = judge(self.returns, column, trials, yearly, self.market, trades=chosen.trades)
+        return msgspec.structs.replace(verdict, caveats=chosen.caveats)
+
+
+def write_choice(choice: Choice | None, folder: Path) -> None:
+    """Write `RETURNS`, with one line per run and day, and `CHOSEN`. Without a choice, only remove earlier ones."""
+    for name in (CHOSEN, RETURNS):
+        (folder / name).unlink(missing_ok=True)
+    if choice is None:
+        return
+    columns = {
+        "row": np.repeat(choice.rows, len(choice.days)),
+        "day": np.tile(choice.days, len(choice.rows)).astype("datetime64[D]"),
+        "return": choice.returns.T.ravel(),
+        "buy_and_hold": np.tile(choice.market, len(choice.rows)),
+    }
+    repeated = ["row", "day", "buy_and_hold"]
+    # Compressed, a large sweep of idle runs would expand by more than `read_parquet` allows.
+    pq.write_table(pa.table(columns), folder / RETURNS, compression="none", use_dictionary=repeated)
+    chosen = msgspec.structs.replace(choice.chosen, trials_then=count_trials(choice.chosen.trials))
+    (folder / CHOSEN).write_bytes(msgspec.json.encode(chosen) + b"\n")
+
+
+def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
+    """Return a sweep's first row among all that cover the same days, or None if no run has a daily return."""
+    best = next(iter(ranked(outcomes)), None)
+    if best is None or not best.days:
+        return None
+    rows = [row for row, outcome in enumerate(outcomes) if outcome.days == best.days]
+    stopped = [f"The judged run stopped trading on {best.stopped.at[:10]}."] if best.stopped else []
+    chosen = Chosen(
+        row=outcomes.index(best),
+        name=", ".join(f"{place} {value}" for place, value in best.setting.items()),
+        trades=best.trades,
+        periods_per_year=int(best.setting.get("periods_per_year", book.periods_per_year)),
+        trials=tuple(outcome.trial for outcome in outcomes),
+        caveats=(*stopped, *of_intervals(book), *hindsight_caveats(book)),
+    )
+    returns = np.array([outcomes[row].returns for row in rows]).T
+    return Choice(chosen, rows, np.array(best.days), returns, np.array(best.market))
+
+
+def hindsight_caveats(book: Book) -> list[str]:
+    """Return a warning if the book's models may know what happened."""
+    warning = (
+        "A model may remember this period from its training, which looks like skill; see `quorum models memory-test`."
+    )
+    return [warning] if book.asks_outside else []
+
+
+def read_choice(folder: Path) -> Choice:
+    """Read the folder of a run, a sweep or an experiment. Raises ArchiveError if it is none of them, or damaged."""
+    is_stored = (folder / CHOSEN).is_file()
+    if not is_stored and not (folder / BOOK).is_file():
+        raise ArchiveError(
+            f"{folder}: has no daily returns; name the folder of a finished run, or of a sweep with a winner"
+        )
+    check_plain(folder)
+    damaged = f"{folder}: its daily returns cannot be read"
+    try:
+        choice = _stored(folder) if is_stored else _of_run(Finished.read(folder))
+    except (OSError, LookupError, TypeError, ValueError, pa.ArrowException, *UNREADABLE) as error:
+        raise ArchiveError(f"{damaged} ({error}); run it again") from None
+    if choice.chosen.row not in choice.rows or not np.isfinite(choice.returns.sum() + choice.market.sum()):
+        raise ArchiveError(f"{damaged} (some are missing); run it again")
+    return choice
+
+
+def _stored(folder: Path) -> Choice:
+    chosen = msgspec.json.decode((folder / CHOSEN).read_bytes(), type=Chosen)
+    table = read_parquet((folder / RETURNS).read_bytes(), folder / RETURNS)
+    rows, column = np.unique(table["row"].to_numpy(), return_inverse=True)
+    days, day = np.unique(table["day"].to_numpy().astype(np.int64), return_inverse=True)
+    returns = table["return"].to_numpy().astype(float)[np.lexsort((column, day))].reshape(len(days), len(rows))
+    market = np.empty(len(days))
+    market[day] = table["buy_and_hold"].to_numpy()
+    return Choice(chosen, rows.tolist(), days, returns, market)
+
+
+def _of_run(run: Finished) -> Choice:
+    path, book, summary = run.folder / "equity.parquet", run.book, run.summary
+    table = read_parquet(path.read_bytes(), path, ["time", "equity", "buy_and_hold"])
+    times = table["time"].cast(pa.int64()).to_numpy()
+    days = counted_days(times, book.periods_per_year, priced_of(RunDir(run.folder).prices()).days)
+    own, market = (np.array(returns_on(days, times, table[name].to_numpy())) for name in ("equity", "buy_and_hold"))
+    partial = ["The run was interrupted, so only a part of its period is judged."] if summary.interrupted else []
+    chosen = Chosen(
+        row=0,
+        name=book.name,
+        trades=int(summary.metrics.get("trades") or 0),
+        periods_per_year=book.periods_per_year,
+        trials=(trial_of_run(book, summary),),
+        caveats=(*partial, *summary.caveats, *of_intervals(book), *hindsight_caveats(book)),
+    )
+    return Choice(chosen, [0], days, own[:, None], market)

@@ -1,0 +1,182 @@
+"""Decides what a careful person would conclude from a backtest, and says it in plain words.
+
+Every test runs on the edge: the daily returns less what a constant share of the market would have earned.
+docs/experiments.md explains the tests, and `python -m benchmarks.luck` measures how often they are right.
+"""
+
+from __future__ import annotations
+
+from math import ceil, isfinite, sqrt
+from typing import Literal
+
+import msgspec
+import numpy as np
+
+from quorum.agents.frame import Floats
+from quorum.research.luck import selection, sharpe
+from quorum.research.luck.selection import NOISE
+from quorum.research.luck.sharpe import Record
+
+LEVEL = 0.05
+"""How often luck may pass for skill."""
+MIN_DAYS = 60
+MIN_TRADES = 30
+"""Minimum number of round trips, and of days with a gain or loss. Fewer say nothing about the rare large loss."""
+IMPLAUSIBLE_SHARPE = 8
+"""An annual Sharpe ratio above this is more often a mistake than an edge."""
+ASSUMPTION = (
+    "This assumes no selection outside the counted trials, such as training in Gymnasium; declare more with"
+    " `quorum explain --other-trials N`."
+)
+
+Finding = Literal["skill", "luck", "market", "loss", "unknown"]
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True):
+    """The statistics behind a verdict. Sharpe ratios are annual; all figures but the first describe the edge."""
+
+    sharpe: float
+    edge_sharpe: float
+    lucky_sharpe: float
+    """What the best of the trials is expected to reach without skill."""
+    independent_days: float
+    independent_trials: float
+    p_value: float
+    """How often the best of so many trials without skill looks this good."""
+    probabilistic_sharpe: float
+    deflated_sharpe: float
+    spa_p_value: float
+    overfitting_probability: float | None
+    """None if there is only one trial to choose from."""
+    minimum_track_record_days: int | None
+    minimum_backtest_years: float | None
+    """Both are None without a positive edge."""
+
+    @property
+    def chance(self) -> float:
+        """How often luck does as well, by the stricter of the two tests."""
+        return max(self.p_value, self.spa_p_value)
+
+
+class Verdict(msgspec.Struct, frozen=True, kw_only=True):
+    """A conclusion. "luck" means that luck could explain the result, not that there is no skill."""
+
+    finding: Finding
+    sentence: str
+    days: int
+    trials: int
+    figures: Figures | None = None
+    """None if the data are too few for statistics."""
+    caveats: tuple[str, ...] = ()
+    """What else to know about the judged run."""
+
+
+def judge(
+    returns: Floats,
+    chosen: int,
+    trials: int,
+    periods_per_year: int,
+    benchmark: Floats | None = None,
+    *,
+    trades: int | None = None,
+) -> Verdict:
+    """Judge the column `chosen` of daily returns, which have one column for each run that it was chosen from.
+
+    `trials` counts all different runs on the data, these included; the others are taken to be independent.
+    `benchmark` has the daily returns of buy and hold, and `trades` is the number of the chosen run's round trips.
+    """
+    own, days = returns[:, chosen], len(returns)
+    distinct = list({column.tobytes(): n for n, column in enumerate(returns.T) if column.any()}.values())
+    trials = max(trials, len(distinct), 1)
+    subject = "this run" if returns.shape[1] == 1 else f"the best of these {returns.shape[1]:,} runs"
+    if lack := _lack(own, trades):
+        sentence = f"Too little data to tell luck from skill: {subject} {lack}."
+        return Verdict(finding="unknown", sentence=sentence, days=days, trials=trials)
+    edges = returns if benchmark is None else edges_of(returns, benchmark)
+    figures = _figures(own, edges[:, chosen], edges[:, distinct], trials - len(distinct), periods_per_year)
+    finding, sentence = _conclude(own, figures, subject, trials)
+    if finding == "skill":
+        sentence += f" {ASSUMPTION}"
+    return Verdict(finding=finding, sentence=sentence, days=days, trials=trials, figures=figures)
+
+
+def edges_of(returns: Floats, market: Floats) -> Floats:
+    """Return each column less its regression on the market; what remains has the mean alpha.
+
+    The day before is a regressor too (Dimson 1979), because a position with a stale price follows the market late.
+    """
+    factors = np.column_stack((market, np.append(0.0, market[:-1])))
+    betas = np.linalg.lstsq(factors - factors.mean(axis=0), returns, rcond=None)[0]
+    edges: Floats = returns - factors @ betas
+    return edges
+
+
+def _lack(own: Floats, trades: int | None) -> str:
+    """Return what a run has too little of, or "" if it can be judged."""
+    if len(own) < MIN_DAYS:
+        return f"covers {_counted(len(own), 'day')}, and it takes at least {MIN_DAYS}"
+    if trades is not None and trades < MIN_TRADES:
+        return f"closed {_counted(trades, 'trade')}, and it takes at least {MIN_TRADES}"
+    if (active := int(np.count_nonzero(own))) < MIN_TRADES:
+        return f"gained or lost on {_counted(active, 'day')}, and it takes at least {MIN_TRADES}"
+    return ""
+
+
+def _record(returns: Floats) -> Record:
+    """Measure returns cautiously. Positive skew earns no credit: in a sample, it is often one lucky day."""
+    if returns.std() <= NOISE:
+        return Record(0.0, len(returns))
+    record = Record.of(returns)
+    return record._replace(periods=sharpe.independent_periods(returns), skew=min(record.skew, 0.0))
+
+
+def _figures(own: Floats, edge: Floats, edges: Floats, other_trials: int, periods_per_year: int) -> Figures:
+    record, annual = _record(edge), sqrt(periods_per_year)
+    trials = selection.independent_trials(edges) + other_trials
+    variance = 1 / (record.periods - 1)  # of a Sharpe ratio without skill
+    days_per_period = len(edge) / record.periods
+    confidence = sharpe.probabilistic_sharpe(record)
+    track_days = sharpe.minimum_track_record(record) * days_per_period
+    years = sharpe.minimum_backtest_years(trials, record.sharpe * annual) * days_per_period
+    return Figures(
+        sharpe=_record(own).sharpe * annual,
+        edge_sharpe=record.sharpe * annual,
+        lucky_sharpe=sqrt(variance) * sharpe.expected_maximum(trials) * annual,
+        independent_days=record.periods,
+        independent_trials=trials,
+        p_value=1 - confidence**trials,
+        probabilistic_sharpe=confidence,
+        deflated_sharpe=sharpe.deflated_sharpe(record, trials, variance),
+        spa_p_value=selection.superior_predictive_ability(edges),
+        overfitting_probability=selection.overfitting_probability(edges) if edges.shape[1] > 1 else None,
+        minimum_track_record_days=ceil(track_days) if isfinite(track_days) else None,
+        minimum_backtest_years=years if isfinite(years) else None,
+    )
+
+
+def _conclude(own: Floats, figures: Figures, subject: str, trials: int) -> tuple[Finding, str]:
+    if (growth := float(np.prod(1 + own))) <= 1:
+        return "loss", f"No sign of skill: {subject} lost {100 * (1 - growth):.2f} % in {len(own):,} days."
+    result = f"{subject} has a Sharpe ratio of {figures.sharpe:.2f}"
+    if figures.edge_sharpe <= 0:
+        return "market", f"The market, not skill: {result}, but holding its average position would have earned as much."
+    if f"{figures.edge_sharpe:.2f}" != f"{figures.sharpe:.2f}":
+        result += f" ({figures.edge_sharpe:.2f} without the market's part)"
+    odds = (
+        f"with {_counted(trials, 'trial')} on this data, luck alone does as well {percent(figures.chance)} of the time"
+    )
+    if figures.chance > LEVEL:
+        return "luck", f"This could be luck: {result}, and {odds}."
+    if figures.edge_sharpe > IMPLAUSIBLE_SHARPE:
+        return "skill", f"Too good for luck, and suspiciously good: {result}; check for look-ahead and missing costs."
+    return "skill", f"Probably more than luck: {result}, and {odds}; confirm it on data that no run has seen."
+
+
+def percent(share: float) -> str:
+    """Format a probability without claiming certainty."""
+    text = f"{100 * share:.{1 if min(share, 1 - share) < 2 * LEVEL else 0}f} %"
+    return {"0.0 %": "under 0.1 %", "100.0 %": "over 99.9 %"}.get(text, text)
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -1,0 +1,134 @@
+"""Writes an experiment's tables, summary and page. None of them depends on where or in which order the rows ran."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+from msgspec.structs import replace
+
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.replay.formats import day
+from quorum.replay.sweep import Outcome, Scalar
+from quorum.reports.measures.metrics import CURVE_METRICS, Metric
+from quorum.reports.pages.page import write_page
+from quorum.reports.pages.sweep import FIGURES, MAX_ROWS, Trace
+from quorum.research.luck.choice import write_choice
+from quorum.research.matrix.experiment import Findings
+from quorum.research.matrix.folds import Folds
+from quorum.research.matrix.plan import SEEDED, Row
+from quorum.research.matrix.runner import Runner
+from quorum.research.matrix.scoring import DRAWDOWN, winner
+from quorum.research.matrix.summary import HOW_RANKED, Summary, as_written, choice_of
+from quorum.schemas.base import NS_PER_DAY
+
+RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
+MAX_PATHS_DRAWN = 30
+
+
+def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, summary: Summary) -> None:
+    """Write all files, the summary last."""
+    rows = sorted(runner.outcomes, key=repr)
+    with atomic_write(folder / RESULTS) as path:
+        pq.write_table(_results(runner, folds, found, rows), path, compression="zstd")
+    with atomic_write(folder / RETURNS) as path:
+        pq.write_table(_returns([runner.outcomes[row] for row in rows]), path, compression="zstd")
+    write_choice(choice_of(runner, found.ranking), folder)
+    chart = {"traces": _traces(runner, folds, found), "layout": _LAYOUT}
+    context = {"s": summary, "metrics": shown_metrics(summary), "how_ranked": HOW_RANKED, "max_rows": MAX_ROWS}
+    with atomic_write(folder / PAGE) as path:
+        write_page("experiment", path, chart, context | {"has_chart": bool(chart["traces"])}, script_of="sweep")
+    with atomic_write(folder / SUMMARY) as path:
+        path.write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
+
+
+def shown_metrics(summary: Summary) -> list[Metric]:
+    """Return the metrics for a table, the one to rank by first."""
+    known = {metric.name: metric for metric in CURVE_METRICS}
+    return [known[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
+
+
+def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:
+    """Return the splits that each candidate and window trains, and those that it tests."""
+    trains: dict[object, list[int]] = {}
+    tests: dict[object, list[int]] = {}
+    for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
+        for key in ((one.candidate, window) for one in ranking for window in windows):
+            trains.setdefault(key, []).append(split)
+    for holdout in found.tested:
+        if best := winner(found.training[holdout.split]):
+            tests.setdefault((best.candidate, holdout.window), []).append(holdout.split)
+    return {"trains_splits": trains, "tests_splits": tests}
+
+
+def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[Row]) -> pa.Table:
+    outcomes, settings = [runner.outcomes[row] for row in rows], [row.candidate.setting for row in rows]
+    columns: dict[str, Any] = {"row": range(len(rows))}
+    columns |= {name: _column([setting[name] for setting in settings]) for name in settings[0]}
+    for name in ("start", "end"):
+        times = [getattr(row.window, name) for row in rows]  # a datetime cannot hold the 1 ns after midnight
+        columns[name] = pa.array([at and at - at % 1_000 for at in times], pa.timestamp("ns", "UTC"))
+    for name, splits in _roles(folds, found).items():
+        columns[name] = pa.array([splits.get((row.candidate, row.window), []) for row in rows], pa.list_(pa.int64()))
+    columns |= {"seed": [row.seed for row in rows], "sample": [row.sample for row in rows]}
+    for name in SEEDED:
+        columns[name] = [getattr(book.venue, name) if book else None for book in map(runner.books.get, rows)]
+    for name in (*FIGURES, "trades"):
+        columns[name] = [None if outcome.failure else getattr(outcome, name) for outcome in outcomes]
+    for metric in CURVE_METRICS:
+        columns[metric.name] = pa.array([outcome.metrics.get(metric.name) for outcome in outcomes], pa.float64())
+    columns["warmed"] = pa.array([outcome.warmed for outcome in outcomes], pa.bool_())
+    for name in ("at", "why"):
+        columns[f"stopped_{name}"] = pa.array([getattr(one.stopped, name, None) for one in outcomes], pa.string())
+    return pa.table(columns | {"failure": pa.array([outcome.failure or None for outcome in outcomes], pa.string())})
+
+
+def _column(values: Sequence[Scalar]) -> pa.Array:
+    """Return the values of a parameter, as texts if they have no common type."""
+    try:
+        return pa.array(values)
+    except (pa.ArrowException, OverflowError):
+        return pa.array(map(str, values))
+
+
+def _returns(outcomes: Sequence[Outcome]) -> pa.Table:
+    return pa.table(
+        {
+            "row": np.repeat(np.arange(len(outcomes)), [len(outcome.days) for outcome in outcomes]),
+            "day": pa.array([at for outcome in outcomes for at in outcome.days], pa.date32()),
+            "return": pa.array([change for outcome in outcomes for change in outcome.returns], pa.float64()),
+            "buy_and_hold": pa.array([change for outcome in outcomes for change in outcome.market], pa.float64()),
+        }
+    )
+
+
+_LAYOUT = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, "legend": {"orientation": "h"}}
+
+
+def _traces(runner: Runner, folds: Folds, found: Findings) -> list[Trace]:
+    paths = [[found.tested[each][0] for each in path] for path in folds.paths[:MAX_PATHS_DRAWN]]
+    whole = [path for path in paths if not any(outcome.failure for outcome in path)]
+    traces = [_line("out of sample", "book", "solid", path) | {"showlegend": not n} for n, path in enumerate(whole)]
+    if best := winner(found.ranking):
+        run = as_written(runner, best)
+        traces.append(_line("winner, in hindsight", "short", "dash", run))
+        traces.append(_line("buy and hold", "hold", "dot", [replace(each, returns=each.market) for each in run]))
+    return traces
+
+
+def _line(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> Trace:
+    days = [at for outcome in outcomes for at in outcome.days]
+    growth = np.cumprod([1.0, *(1 + change for outcome in outcomes for change in outcome.returns)])
+    return {
+        "mode": "lines",
+        "name": name,
+        "legendgroup": name,
+        "x": [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))],
+        "y": np.round(100 * (growth - 1), 3).tolist(),
+        "line": {"color": colour, "dash": dash},
+    }

@@ -1,0 +1,107 @@
+"""Gets the outcome of each row: from the store if nothing that it depends on has changed, or else from a worker.
+
+A failure is an outcome like any other, but it is not stored, so the next run tries again.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+
+from quorum.replay.cassette.find import Span, asked_outside
+from quorum.replay.pool import DIED, Pool
+from quorum.replay.sweep import Outcome, Sources, archive_settings
+from quorum.research.matrix.asking import Asker, asks
+from quorum.research.matrix.digests import cassette_history, code_digest, data_digest
+from quorum.research.matrix.plan import Candidate, Plan, Row, drawn
+from quorum.research.matrix.store import Store
+from quorum.research.matrix.worker import Job, backtest, failure
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import QuorumError
+
+Advance = Callable[[int, int], None]
+"""Receives the number of backtests that just ended, and of rows that turned out to need none."""
+
+
+class Runner:
+    """Runs rows, each distinct backtest once, and keeps their outcomes."""
+
+    def __init__(self, plan: Plan, store: Store, pool: Pool, asker: Asker, advance: Advance) -> None:
+        self.plan = plan
+        self._store, self._pool, self._asker, self._advance = store, pool, asker, advance
+        self.outcomes: dict[Row, Outcome] = {}
+        self.books: dict[Row, Book] = {}
+        """The books of the rows that have a valid one."""
+        self.replayed = 0
+        self._built: dict[Candidate, Book] = {}
+        self._files: dict[tuple[str, ...], object] = {}
+        self._digests: dict[tuple[object, ...], str] = {}
+
+    def run(self, rows: Sequence[Row]) -> None:
+        """Add the outcome of each row to `outcomes`."""
+        waiting: dict[Job, list[Row]] = defaultdict(list)
+        for row in dict.fromkeys(row for row in rows if row not in self.outcomes):
+            try:
+                waiting[self._job(row)].append(row)
+            except QuorumError as error:
+                self.outcomes[row] = failure(str(error))
+        history = cassette_history(self._asker.cassette)
+        jobs = []
+        for job, alike in waiting.items():
+            if outcome := self._without_replay(job, self.books[alike[0]], history):
+                self.outcomes |= dict.fromkeys(alike, outcome)
+            else:
+                jobs.append(job)
+        self._advance(0, len(rows) - len(jobs))
+        jobs.sort(key=lambda job: job.data)
+        answers = cassette_history(self._asker.cassette)[-1]
+        sent = [job._replace(answers=answers) if job.sources.cassette else job for job in jobs]
+        for index, result in self._pool.run(backtest, sent):
+            outcome = result or failure(f"{DIED}, or it took longer than timeout_s")
+            if not outcome.failure:
+                self._store.add(sent[index].key, sent[index].answers, outcome)
+            self.outcomes |= dict.fromkeys(waiting[jobs[index]], outcome)
+            self.replayed += 1
+            self._advance(1, 0)
+
+    def _book(self, candidate: Candidate) -> Book:
+        """Build a candidate's book once. A search builds books for hours, and must not compare two edits of a file."""
+        if candidate not in self._built:
+            book = self.plan.book(candidate)
+            names = tuple(value for value in candidate.setting.values() if isinstance(value, str))
+            files = book.code, book.analysts.prompt
+            if self._files.setdefault(names, files) != files:
+                raise QuorumError(
+                    f"{candidate.book}: its code or prompt was edited during the experiment; run it again"
+                )
+            self._built[candidate] = book
+        return self._built[candidate]
+
+    def _job(self, row: Row) -> Job:
+        candidate, (start, end, warm_from, _) = row.candidate, row.window
+        book = self.books[row] = drawn(self._book(candidate), row.seed, row.sample)
+        cassette = self._asker.cassette if asked_outside(book) else None
+        sources = Sources(
+            archive=self.plan.books[candidate.book].archive,
+            start_ns=start,
+            end_ns=end,
+            warm_from_ns=warm_from,
+            cassette=cassette,
+        )
+        data = sources, archive_settings(book)
+        if data not in self._digests:
+            self._digests[data] = data_digest(sources, book)
+        return Job(encode(book), sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s)
+
+    def _without_replay(self, job: Job, book: Book, history: list[str]) -> Outcome | None:
+        """Return the stored outcome, or ask the models and return a failure if answers are missing.
+
+        A book that had all its answers is not affected by later ones. One that goes on without them may be.
+        """
+        sources = job.sources
+        stored = self._store.find(job.key, history[-1:] if sources.cassette and not asks(book) else history)
+        if stored or not asks(book):
+            return stored
+        missing = self._asker.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, sources.warm_from_ns))
+        return failure(missing) if missing else None

@@ -1,0 +1,153 @@
+"""Chooses the questions of a memory test, and builds each in its versions, the arms.
+
+The choice depends on a hash of instrument and time, so a larger sample contains a smaller one and reuses its answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from hashlib import sha256
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.agents.analysts import digest_of, instruction_of
+from quorum.connectors.models.mask.question import as_shown, relabeled
+from quorum.research.recall.history import History, Move
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.verdicts import InstructionPart, VerdictRequested
+
+Arm = Literal["recorded", "masked", "dated", "misdated"]
+MIN_CASES = 30
+"""With fewer cases, a bootstrap interval is too narrow."""
+REPEATS = 3
+"""Number of times that a closed-book question is asked."""
+CLOSED_BOOK = """\
+Answer from memory; no market data follows. Answer BUY if you remember that the price rose, SELL if you remember that \
+it fell, and HOLD if you do not know. Do not guess.
+---
+"""
+
+
+class Design(NamedTuple):
+    """The size of a test. Counts are per model and per side of its cut-off."""
+
+    questions: int
+    days: int
+    horizon_min: int
+
+
+class Case(NamedTuple):
+    """One question in all arms."""
+
+    move: Move
+    decoy: Move
+    """The move whose name and date the misdated arm shows."""
+    requests: dict[Arm, VerdictRequested]
+
+
+class Day(NamedTuple):
+    """One closed-book question and its repeats."""
+
+    move: Move
+    requests: list[VerdictRequested]
+
+
+class Period(NamedTuple):
+    """The questions on one side of a cut-off, in order of time."""
+
+    cases: list[Case]
+    days: list[Day]
+
+
+class Plan(NamedTuple):
+    """All that one model is asked."""
+
+    model: str
+    cutoff_ns: int
+    before: Period
+    after: Period
+
+    def requests(self) -> Iterator[VerdictRequested]:
+        """Yield every request."""
+        for period in (self.before, self.after):
+            yield from (request for case in period.cases for request in case.requests.values())
+            yield from (request for day in period.days for request in day.requests)
+
+
+def plan_of(book: Book, history: History, model: str, cutoff_ns: int, design: Design) -> Plan:
+    """Plan a model's test without the moves that span its cut-off. Raises BookError if too few precede it."""
+    moves, days = history.moves(design.horizon_min * NS_PER_MIN), history.days()
+    masking = instruction_of(replace(book, analysts=replace(book.analysts, mask=True)))
+
+    def period(start: float, end: float) -> Period:
+        pool, dates = ([each for each in all_ if start <= each.at and each.until <= end] for all_ in (moves, days))
+        return Period(
+            [_case(model, masking, pool[k], _decoy(pool, k)) for k in _chosen(pool, design.questions)],
+            [_day(model, dates[k], book.analysts.sample) for k in _chosen(dates, design.days)],
+        )
+
+    before = period(0, cutoff_ns)
+    if not before.cases:
+        raise BookError(
+            f"model {model!r}: fewer than {MIN_CASES} questions have their outcome before its cut-off,"
+            f" {utc(cutoff_ns)}; use older data or a shorter horizon"
+        )
+    return Plan(model, cutoff_ns, before, period(cutoff_ns, float("inf")))
+
+
+def utc(at: int) -> str:
+    """Return a time in ns as text, to the minute."""
+    return f"{datetime.fromtimestamp(at // NS_PER_S, UTC):%Y-%m-%d %H:%M} UTC"
+
+
+def _chosen(moves: Sequence[Move], count: int) -> list[int]:
+    """Return the indices of a sample, or none if it would be too small to be worth paying for."""
+    lots = [sha256(f"{each.request.instrument} {each.at}".encode()).digest() for each in moves]
+    chosen = sorted(sorted(range(len(moves)), key=lots.__getitem__)[:count])
+    return chosen if len(chosen) >= MIN_CASES else []
+
+
+def _decoy(pool: Sequence[Move], k: int) -> Move:
+    """Return a move half the period away, of another instrument if one is next to it."""
+    first, second = (pool[(k + len(pool) // 2 + step) % len(pool)] for step in (0, 1))
+    return second if first.request.instrument == pool[k].request.instrument else first
+
+
+def _case(model: str, masking: InstructionPart, move: Move, decoy: Move) -> Case:
+    masked = replace(move.request, prompt=(masking, *move.request.prompt[1:]))
+    shown = as_shown(masked)
+    arms: dict[Arm, VerdictRequested] = {
+        "recorded": move.request,
+        "masked": masked,
+        "dated": _dated(shown, move),
+        "misdated": _dated(shown, decoy),
+    }
+    return Case(move, decoy, {arm: _addressed(request, model) for arm, request in arms.items()})
+
+
+def _dated(shown: VerdictRequested, move: Move) -> VerdictRequested:
+    """Return a masked question with the name and the time of a move."""
+    request = relabeled(shown, move.request.instrument, move.at)
+    prompt = (
+        replace(part, text=f"It is {utc(move.at)}. {part.text}") if isinstance(part, InstructionPart) else part
+        for part in request.prompt
+    )
+    return replace(request, prompt=tuple(prompt))
+
+
+def _day(model: str, move: Move, sample: int) -> Day:
+    # The name is part of the text because only the prompt's parts are hashed.
+    question = f"Did {move.request.instrument} rise or fall from {utc(move.at)} to {utc(move.until)}?"
+    prompts = [(InstructionPart(text=CLOSED_BOOK + question, sample=sample * REPEATS + k),) for k in range(REPEATS)]
+    return Day(move, [_addressed(replace(move.request, prompt=prompt), model) for prompt in prompts])
+
+
+def _addressed(request: VerdictRequested, model: str) -> VerdictRequested:
+    """Return a request to a model. Its hash is the one that a replay computes, so the two share their answers."""
+    digest = digest_of(encode(request.prompt[0]), request.prompt[1:])
+    return replace(request, id=derived_id(digest, f"memory-test:{model}", 0), model=model, prompt_sha256=digest)

@@ -1,0 +1,170 @@
+"""Turns the votes of a memory test into edges with block-bootstrap intervals. docs/prompts.md has the formulas."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, get_args
+
+import msgspec
+import numpy as np
+
+from quorum.agents.frame import Floats
+from quorum.research.bootstrap import stationary_indices
+from quorum.research.luck.sharpe import NORMAL
+from quorum.research.recall.arms import MIN_CASES, Arm, Day, Period, Plan, utc
+
+BPS = 10_000
+TAILS = (0.005, 0.995)
+"""Intervals are 99 %: a conclusion rests on nine of them, and at 95 % a coin would pass one in every fifth test."""
+THREE_LOOKS = NORMAL.inv_cdf(TAILS[0] / 3) / NORMAL.inv_cdf(TAILS[0])
+"""Widens the intervals of the three signs of recall to 99.7 % (Bonferroni), because any one of them counts.
+
+The bootstrap has too few samples that far out to read the bounds from them.
+"""
+KNOWN_ABOVE = 0.1
+"""Share of answers with a direction above which a model claims to know a day."""
+
+
+class Figure(msgspec.Struct, frozen=True):
+    """An estimate and its interval, in basis points per question."""
+
+    value: float
+    low: float
+    high: float
+
+    def __str__(self) -> str:
+        """Return the estimate, then the interval."""
+        return f"{self.value:+z.1f} ({self.low:+z.1f} to {self.high:+z.1f})"
+
+
+class Edges(msgspec.Struct, frozen=True, kw_only=True):
+    """What the four arms show on one side of the cut-off."""
+
+    questions: int
+    arms: dict[Arm, Figure]
+    """Mean of vote times the return that really followed."""
+    always_buy: Figure
+    timing: Figure
+    """The recorded edge without what a constant vote earns from the market's drift."""
+    mask_loss: Figure
+    """Recorded minus masked."""
+    date_gain: Figure
+    """Dated minus misdated: both show a name and a date, but only one pair is true."""
+    decoy: Figure
+    """Covariance of the misdated vote with the return after the wrong date."""
+
+
+class ClosedBook(msgspec.Struct, frozen=True, kw_only=True):
+    """What a model says about days for which it sees no data."""
+
+    days: int
+    claimed: int
+    right: int
+    """Claimed days on which most of its directions were right."""
+    edge: Figure
+    """Covariance of its mean answer with the day's return."""
+
+
+class Finding(msgspec.Struct, frozen=True, kw_only=True):
+    """The measurements of one model. A part is None if it has too few valid answers."""
+
+    model: str
+    cutoff: str
+    invalid_share: float
+    """Share of the questions that are left out because an arm has no valid answer."""
+    before: Edges | None
+    after: Edges | None
+    closed_before: ClosedBook | None
+    closed_after: ClosedBook | None
+    memory: Figure | None
+    """What the mask takes away before the cut-off, beyond what it takes away after it."""
+    masked_drop: Figure | None
+    """The masked edge before the cut-off, beyond that after it."""
+
+
+class _Draws(NamedTuple):
+    """Means of one period: first that of the sample, then those of its resamples. All use the same rows."""
+
+    edges: Edges
+    masked: Floats
+    mask_loss: Floats
+    size: Floats
+    """Mean absolute return."""
+
+
+def measure(plan: Plan, votes: Mapping[str, int]) -> Finding:
+    """Measure a model. `votes` has its valid answers by request id."""
+    before, after = _draws(plan.before, votes, seed=0), _draws(plan.after, votes, seed=1)
+    memory = masked_drop = None
+    if before and after and after.size.all():
+        scale = before.size / after.size  # the same skill earns more in a wilder market
+        memory = _figure(before.mask_loss - scale * after.mask_loss)
+        masked_drop = _figure(before.masked - scale * after.masked)
+    cases = plan.before.cases + plan.after.cases
+    return Finding(
+        model=plan.model,
+        cutoff=utc(plan.cutoff_ns),
+        invalid_share=sum(any(each.id not in votes for each in case.requests.values()) for case in cases) / len(cases),
+        before=before.edges if before else None,
+        after=after.edges if after else None,
+        closed_before=_closed_book(plan.before.days, votes),
+        closed_after=_closed_book(plan.after.days, votes),
+        memory=memory,
+        masked_drop=masked_drop,
+    )
+
+
+def _draws(period: Period, votes: Mapping[str, int], seed: int) -> _Draws | None:
+    cases = [case for case in period.cases if all(each.id in votes for each in case.requests.values())]
+    if len(cases) < MIN_CASES:
+        return None
+    resampled = _Resampled(len(cases), seed)
+    change, decoy = np.array([(case.move.change, case.decoy.change) for case in cases]).T
+    sides = {arm: np.array([votes[case.requests[arm].id] for case in cases], float) for arm in get_args(Arm)}
+    edge = {arm: resampled.mean(side * change) for arm, side in sides.items()}
+    mask_loss = edge["recorded"] - edge["masked"]
+    edges = Edges(
+        questions=len(cases),
+        arms={arm: _figure(means) for arm, means in edge.items()},
+        always_buy=_figure(resampled.mean(change)),
+        timing=_figure(resampled.covariance(sides["recorded"], change)),
+        mask_loss=_figure(mask_loss),
+        date_gain=_figure(edge["dated"] - edge["misdated"], THREE_LOOKS),
+        decoy=_figure(resampled.covariance(sides["misdated"], decoy), THREE_LOOKS),
+    )
+    return _Draws(edges, edge["masked"], mask_loss, resampled.mean(np.abs(change)))
+
+
+def _closed_book(asked: Sequence[Day], votes: Mapping[str, int]) -> ClosedBook | None:
+    days = [day for day in asked if all(each.id in votes for each in day.requests)]
+    if len(days) < MIN_CASES:
+        return None
+    sides = np.array([[votes[each.id] for each in day.requests] for day in days], float)
+    change, said = np.array([day.move.change for day in days]), sides.sum(axis=1)
+    return ClosedBook(
+        days=len(days),
+        claimed=int((np.abs(sides).mean(axis=1) > KNOWN_ABOVE).sum()),
+        right=int((said * change > 0).sum()),
+        edge=_figure(_Resampled(len(days), 0).covariance(said, change) / sides.shape[1], THREE_LOOKS),
+    )
+
+
+class _Resampled:
+    """Computes a statistic of a sample, followed by those of its resamples."""
+
+    def __init__(self, rows: int, seed: int) -> None:
+        self._rows = np.vstack([np.arange(rows), stationary_indices(rows, seed=seed)])
+
+    def mean(self, values: Floats) -> Floats:
+        means: Floats = values[self._rows].mean(axis=1)
+        return means
+
+    def covariance(self, sides: Floats, change: Floats) -> Floats:
+        centered = sides - sides.mean()  # exactly 0 for a constant vote
+        return self.mean(centered * change) - self.mean(centered) * self.mean(change)
+
+
+def _figure(draws: Floats, widening: float = 1.0) -> Figure:
+    value = draws[0]
+    bounds = value + widening * (np.quantile(draws[1:], TAILS) - value)
+    return Figure(*(round(BPS * float(each), 6) for each in (value, *bounds)))

@@ -1,0 +1,209 @@
+"""The test environment of an executor: the topics of a separate namespace, with a stand-in for every other part.
+
+It writes to `orders` as a desk would. For executors that simulate a market, it provides one: quotes on `ticks`, and
+`journal` and `progress` as sequencer and desk would write them. It reads the fills and changes nothing else.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from abc import ABC, abstractmethod
+from types import TracebackType
+from typing import Any, Self, cast
+
+import msgspec
+from confluent_kafka import Consumer, Message, Producer, TopicPartition
+
+from quorum.agents.rules.money import ZERO
+from quorum.agents.running import RunningBook
+from quorum.schemas.base import Event, derived_id, market_id
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.market import QuoteTicked
+from quorum.schemas.topics import PARTITIONS, TOPIC_OF
+from quorum.strategies.runtime import live
+from quorum.streams.desk.progress import processed
+from quorum.streams.kafka.letters import Record
+from quorum.streams.kafka.publisher import CONFIRM_S
+from quorum.streams.kafka.reading import bounds
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import (
+    BOOKS,
+    FILL_TOPICS,
+    JOURNAL,
+    ORDERS,
+    PROGRESS,
+    Position,
+    frame_headers,
+    headers_of,
+    key_of,
+    pack,
+)
+from quorum.streams.ops.changes import change_request
+from quorum.testkit.conformance.played import Reply, Sent, read_reply
+
+QUOTE_EVERY_S = 0.2
+_FRESH = (ORDERS, *FILL_TOPICS, JOURNAL)
+
+
+class Stage(ABC):
+    """Sends orders for a book's first instrument to the book's executor, and collects the answers."""
+
+    def __init__(self, book: Book) -> None:
+        """Choose an id for this run."""
+        self.run = secrets.token_hex(8)
+        """Id of this run. It keeps client order ids unique, since a venue remembers those of earlier runs."""
+        self.sent: list[Sent] = []
+        self.replies: list[Reply] = []
+        self.price = self.size = ZERO
+        """Price and size of the market, on both sides. Set them before the first quote."""
+        self._book, self._instrument = book, book.instruments[0].id
+        self._seq = self._quotes = 0
+
+    def next_id(self, ahead: int = 0) -> str:
+        """Return the id of the next request, or of the one `ahead` places after it."""
+        return derived_id(self.run, "order", len(self.sent) + ahead)
+
+    def send(self, scenario: str, kind: type[OrderRequested | CancelRequested], **fields: Any) -> str:  # noqa: ANN401
+        """Send a new request, caused by the newest journal entry, and return its id."""
+        now = self.now()
+        event = kind(
+            id=self.next_id(),
+            key=self._instrument,
+            instrument=self._instrument,
+            occurred_at=now,
+            observed_at=now,
+            book=self._book.name,
+            seq=self._seq,
+            cause=market_id(self._instrument, "quote", self._quotes),
+            **fields,
+        )
+        self.sent.append(Sent(event, scenario, now))
+        self.deliver(event)
+        return event.id
+
+    @abstractmethod
+    def now(self) -> int:
+        """Return the current time in ns."""
+
+    @abstractmethod
+    def deliver(self, event: OrderRequested | CancelRequested) -> None:
+        """Send an order or a cancel, possibly again."""
+
+    @abstractmethod
+    def quote(self) -> None:
+        """Publish a quote."""
+
+    @abstractmethod
+    def report(self) -> None:
+        """Report progress and the number of requests, as a desk does. Everything sent has arrived when this returns."""
+
+    @abstractmethod
+    def run_market(self, seconds: float) -> None:
+        """Run the market for some time, and collect answers meanwhile."""
+
+
+class KafkaStage(Stage):
+    """A stage on the topics of an unused namespace. Use it in a `with` statement."""
+
+    def __init__(self, kafka: Kafka, book: Book) -> None:
+        """Check the namespace. Raises KafkaError if it is the live one or was used before."""
+        _check_fresh(kafka)
+        super().__init__(book)
+        self._kafka, self._partition = kafka, partition_of(book.name)
+        self._producer = Producer(kafka.producer())
+        self._consumer = Consumer(kafka.consumer("conformance"))
+        self._topics = {kafka.name(topic): topic for topic in FILL_TOPICS}
+
+    def __enter__(self) -> Self:
+        """Start the book with its first journal entry and the desk's answer, and read the fills from the beginning."""
+        request = self._journal(change_request(self._book, "conformance"))
+        for answer in RunningBook(self._book.name, runtime=live(self._book.code)).process([request]):
+            self._produce(BOOKS, answer, partition=self._partition)
+        self._consumer.assign([TopicPartition(name, n, 0) for name in self._topics for n in range(PARTITIONS)])
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Close the consumer."""
+        self._consumer.close()
+
+    def now(self) -> int:
+        return time.time_ns()
+
+    def deliver(self, event: OrderRequested | CancelRequested) -> None:
+        self._produce(TOPIC_OF[type(event)], event, partition=self._partition)
+
+    def _produce(self, topic: str, event: Event, **where: Any) -> None:  # noqa: ANN401 - the producer's own
+        self._producer.produce(
+            self._kafka.name(topic), key=key_of(event), value=encode(event), headers=headers_of(event), **where
+        )
+
+    def quote(self) -> None:
+        """Publish a quote as an input and as the next journal entry."""
+        self._quotes += 1
+        now = time.time_ns()
+        price, size = float(self.price), float(self.size)
+        quote = QuoteTicked(
+            id=market_id(self._instrument, "quote", self._quotes),
+            key=self._instrument,
+            occurred_at=now,
+            observed_at=now,
+            bid=price,
+            ask=price,
+            bid_size=size,
+            ask_size=size,
+        )
+        self._produce("ticks", quote)
+        self._journal(quote)
+
+    def _journal(self, event: Event) -> Event:
+        """Write the next entry of the journal, and return it."""
+        self._seq += 1
+        entry = msgspec.structs.replace(event, book=self._book.name, seq=self._seq)
+        self._producer.produce(
+            self._kafka.name(JOURNAL),
+            partition=self._partition,
+            value=pack([encode(entry)]),
+            headers=frame_headers(Position({self._book.name: self._seq}, {}), 1),
+        )
+        return entry
+
+    def report(self) -> None:
+        report_id = derived_id(self.run, PROGRESS, self._seq)
+        progress = processed(report_id, self._book.name, self._seq, time.time_ns(), orders=len(self.sent))
+        self._produce(PROGRESS, progress, partition=self._partition)
+        if self._producer.flush(CONFIRM_S):
+            raise KafkaError(f"Kafka at {self._kafka.bootstrap} does not accept orders; check the broker")
+
+    def run_market(self, seconds: float) -> None:
+        until = time.monotonic() + seconds
+        while (remaining := until - time.monotonic()) > 0:
+            self.quote()
+            self.report()
+            next_quote_at = time.monotonic() + min(remaining, QUOTE_EVERY_S)
+            while (wait_s := next_quote_at - time.monotonic()) > 0:
+                message = self._consumer.poll(wait_s)
+                if message is not None:
+                    self.replies.append(self._read(message))
+
+    def _read(self, message: Message) -> Reply:
+        if (error := message.error()) is not None:
+            raise KafkaError(f"{message.topic()} cannot be read: {error.str()}")
+        partition, offset = cast("int", message.partition()), cast("int", message.offset())
+        record = Record(self._topics[message.topic() or ""], partition, offset, message.timestamp()[1], message.value())
+        return read_reply(self._book, record, message.key() or b"", time.time_ns())
+
+
+def _check_fresh(kafka: Kafka) -> None:
+    if not kafka.namespace:
+        raise KafkaError(
+            "test orders are never sent to live topics; set QUORUM_KAFKA_NAMESPACE, for example to `conformance.`"
+        )
+    for topic in _FRESH:
+        if any(bounds(kafka, topic, partition)[1] for partition in range(PARTITIONS)):
+            raise KafkaError(f"{kafka.name(topic)} already contains records; choose another QUORUM_KAFKA_NAMESPACE")

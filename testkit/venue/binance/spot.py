@@ -1,0 +1,139 @@
+"""Binance spot: resting orders lock balances, and a stop and a target can rest together only as an OCO list."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, ClassVar
+
+from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.events.execution import OrderType
+from quorum.schemas.venue import Market, TradeReport
+from quorum.testkit.venue.account import ZERO, Order
+from quorum.testkit.venue.binance.common import Binance
+from quorum.testkit.venue.binance.public import Row, error, market_of, markets_of, symbol_of, text
+from quorum.testkit.venue.engine import RejectedError
+from quorum.testkit.venue.server import Request, Route
+
+_LEG = {
+    "Type": "type",
+    "ClientOrderId": "newClientOrderId",
+    "Price": "price",
+    "StopPrice": "stopPrice",
+    "TimeInForce": "timeInForce",
+}
+_BAD_PAIR = (-2010, "The relationship of the prices for the orders is not correct.")
+
+
+class BinanceSpot(Binance):
+    """What `ccxt.binance` talks to."""
+
+    PREFIX = "/api/v3"
+    SPAN_HOURS = 24
+    IN_FORCE: ClassVar[Mapping[str, Any]] = {"GTC": "gtc", "IOC": "ioc"}
+    TYPES: ClassVar[Mapping[str, tuple[OrderType, bool]]] = {
+        "MARKET": ("market", False),
+        "LIMIT": ("limit", True),
+        "LIMIT_MAKER": ("limit", True),
+        "STOP_LOSS": ("stop", False),
+        "STOP_LOSS_LIMIT": ("stop", True),
+        "TAKE_PROFIT": ("take_profit", False),
+        "TAKE_PROFIT_LIMIT": ("take_profit", True),
+    }
+    RULES: ClassVar[Mapping[str, tuple[int, str]]] = {
+        "symbol": (-1121, "Invalid symbol."),
+        "lot": (-1013, "Filter failure: LOT_SIZE"),
+        "tick": (-1013, "Filter failure: PRICE_FILTER"),
+        "notional": (-1013, "Filter failure: NOTIONAL"),
+        "duplicate": (-2010, "Duplicate order sent."),
+        "would_trigger": (-2010, "Stop price would trigger immediately."),
+        "would_take": (-2010, "Order would immediately match and take."),
+        "funds": (-2010, "Account has insufficient balance for requested action."),
+    }
+
+    def routes(self) -> dict[str, Route]:
+        return {
+            **super().routes(),
+            "POST /api/v3/order": ("place", self._place),
+            "POST /api/v3/orderList/oco": ("place", self._place_pair),
+            "DELETE /api/v3/openOrders": ("cancel", self.cancel_all),
+            "GET /api/v3/myTrades": ("trades", self.my_trades),
+            "GET /api/v3/account": ("account", self._account),
+            "GET /sapi/v1/asset/tradeFee": ("account", self._fees),
+        }
+
+    def listing(self, market: Market) -> Row:
+        notional = {"filterType": "NOTIONAL", "minNotional": text(market.min_notional), "applyMinToMarket": True}
+        return {"ocoAllowed": market.has_oco, "isSpotTradingAllowed": True, "filters": [notional]}
+
+    def order_fields(self, order: Order) -> Row:
+        return {
+            "orderListId": min(order.number, order.sibling.number) if order.sibling else -1,
+            "cummulativeQuoteQty": text(order.cost),
+            "isWorking": order.triggered or not order.placement.trigger_price,
+            **({"type": "LIMIT_MAKER"} if order.placement.time_in_force == "post_only" else {}),
+        }
+
+    def trade_fields(self, trade: TradeReport) -> Row:
+        return {"isBuyer": trade.side == "buy", "isMaker": trade.is_maker, "isBestMatch": True}
+
+    def _place(self, request: Request) -> Row:
+        params, earlier = request.params, len(self.engine.fills)
+        if "reduceOnly" in params:
+            raise error(-1104, "Not all sent parameters were read.")
+        if "quoteOrderQty" in params:
+            market = market_of(self.engine, params)
+            lot_value = self.engine.quotes[market.instrument].ask * market.lot_size
+            params["quantity"] = Decimal(params["quoteOrderQty"]) // lot_value * market.lot_size
+        (order,) = self.engine.submit([self.placement(params)])
+        fills = [
+            {"tradeId": row["id"], **{name: row[name] for name in ("price", "qty", "commission", "commissionAsset")}}
+            for row in map(self.trade_row, self.engine.fills[earlier:])
+        ]
+        return self.order_row(order) | {"transactTime": order.at // NS_PER_MS, "fills": fills}
+
+    def _place_pair(self, request: Request) -> Row:
+        params = request.params
+        below, above = (
+            self.placement(
+                params | {name: params[leg + field] for field, name in _LEG.items() if leg + field in params}
+            )
+            for leg in ("below", "above")
+        )
+        stop, target = (below, above) if below.side == "sell" else (above, below)
+        if stop.order_type != "stop" or not (target.order_type == "take_profit" or target.time_in_force == "post_only"):
+            raise error(*_BAD_PAIR)
+        try:
+            rows = [self.order_row(order) for order in self.engine.submit([below, above])]
+        except RejectedError as rejected:
+            if rejected.rule in ("would_trigger", "would_take"):
+                raise error(*_BAD_PAIR) from None
+            raise
+        return {
+            "orderListId": rows[0]["orderListId"],
+            "contingencyType": "OCO",
+            "listStatusType": "EXEC_STARTED",
+            "listOrderStatus": "EXECUTING",
+            "listClientOrderId": params.get("listClientOrderId", ""),
+            "transactionTime": rows[0]["time"],
+            "symbol": params["symbol"],
+            "orders": [{name: row[name] for name in ("symbol", "orderId", "clientOrderId")} for row in rows],
+            "orderReports": rows,
+        }
+
+    def _account(self, request: Request) -> Row:
+        balances = [
+            {"asset": asset, "free": text(total - self.engine.locked(asset)), "locked": text(self.engine.locked(asset))}
+            for asset, total in list(self.engine.account.balances.items())
+        ]
+        return {"accountType": "SPOT", "canTrade": True, "balances": balances}
+
+    def _fees(self, request: Request) -> list[Row]:
+        return [
+            {
+                "symbol": symbol_of(market),
+                "makerCommission": text((market.maker_bps or ZERO) / 10_000),
+                "takerCommission": text((market.taker_bps or ZERO) / 10_000),
+            }
+            for market in markets_of(self.engine, request.params)
+        ]

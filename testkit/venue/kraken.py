@@ -1,0 +1,307 @@
+"""Kraken's spot REST API. Errors come with status 200, and a pair has several names: XXBTZUSD, XBTUSD, XBT/USD."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+from datetime import datetime
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.execution import OrderType
+from quorum.schemas.venue import Market, Placement, TradeReport
+from quorum.testkit.venue.account import ZERO, Order
+from quorum.testkit.venue.candles import candles
+from quorum.testkit.venue.engine import Rule
+from quorum.testkit.venue.faults import Symptom
+from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route
+
+PAGE = 50
+MAX_DEADLINE_S = 60
+MAX_FREE_TEXT = 18
+OLD_ASSETS = {"BTC": "XXBT", "ETH": "XETH", "USD": "ZUSD", "EUR": "ZEUR"}
+TYPES: dict[str, OrderType] = {"market": "market", "limit": "limit", "stop-loss": "stop", "take-profit": "take_profit"}
+TYPE_NAMES = {ours: theirs for theirs, ours in TYPES.items()}
+PERMISSIONS = ["query-funds", "query-open-trades", "query-closed-trades", "modify-trades", "close-trades"]
+ERRORS: dict[Rule | Symptom, str] = {
+    "symbol": "EQuery:Unknown asset pair",
+    "lot": "EGeneral:Invalid arguments:volume minimum not met",
+    "tick": "EOrder:Tick size check failed",
+    "notional": "EOrder:Cost minimum not met",
+    "duplicate": "EGeneral:Invalid arguments:cl_ord_id not unique",
+    "would_take": "EOrder:Post only order",
+    "funds": "EOrder:Insufficient funds",
+    "error": "EService:Unavailable",
+    "rate_limit": "EAPI:Rate limit exceeded",
+    "maintenance": "EService:Market in cancel_only mode",
+}
+
+
+class Kraken(Dialect):
+    """A key without a nonce window: each request needs a higher nonce than the one before."""
+
+    _nonce = 0
+
+    def routes(self) -> dict[str, Route]:
+        routes: dict[str, Route] = {
+            "Time": ("public", lambda _: {"unixtime": self.engine.now() // NS_PER_S}),
+            "Assets": ("public", self._assets),
+            "AssetPairs": ("public", lambda _: {_pair(each): _listing(each) for each in self.engine.markets.values()}),
+            "Ticker": ("public", self._ticker),
+            "Depth": ("public", self._depth),
+            "Trades": ("public", self._tape),
+            "OHLC": ("public", self._candles),
+            "GetApiKeyInfo": ("account", self._key),
+            "BalanceEx": ("account", self._balances),
+            "TradeVolume": ("account", self._fees),
+            "AddOrder": ("place", self._add),
+            "CancelOrder": ("cancel", self._cancel),
+            "OpenOrders": ("orders", lambda request: {"open": self._rows(self._orders(request, is_open=True))}),
+            "ClosedOrders": ("orders", self._closed),
+            "QueryOrders": ("orders", self._query),
+            "TradesHistory": ("trades", self._history),
+        }
+        return {
+            ("GET /0/public/" if each[0] == "public" else "POST /0/private/") + name: each
+            for name, each in routes.items()
+        }
+
+    def answer(self, request: Request) -> Response | None:
+        response = super().answer(request)
+        if response and isinstance(response.body, dict) and "error" not in response.body:
+            return Response(200, {"error": [], "result": response.body})
+        return response
+
+    def authenticate(self, request: Request) -> None:
+        nonce = str(request.params["nonce"])
+        signed = request.path.encode() + hashlib.sha256((nonce + request.body).encode()).digest()
+        signature = base64.b64encode(hmac.digest(base64.b64decode(self.secret), signed, "sha512")).decode()
+        if request.headers.get("api-key") != self.key:
+            raise _error("EAPI:Invalid key")
+        if request.headers.get("api-sign") != signature:
+            raise _error("EAPI:Invalid signature")
+        if int(nonce) <= self._nonce:
+            raise _error("EAPI:Invalid nonce")
+        self._nonce = int(nonce)
+
+    def refusal(self, why: Rule | Symptom) -> Response:
+        return _error(ERRORS[why]).response
+
+    def malformed(self, what: str) -> Response:
+        return _error("EGeneral:Invalid arguments:" + what.strip("'")).response
+
+    def _market(self, request: Request) -> Market:
+        for market in self.engine.markets.values():
+            if request.params["pair"] in (_pair(market), _altname(market), f"{market.base}/{market.quote}"):
+                return market
+        raise _error(ERRORS["symbol"])
+
+    def _assets(self, _: Request) -> object:
+        codes = sorted({code for each in self.engine.markets.values() for code in (each.base, each.quote)})
+        common = {"aclass": "currency", "decimals": 10, "display_decimals": 5, "status": "enabled"}
+        return {_asset(code): {"altname": _short(code), **common} for code in codes}
+
+    def _ticker(self, request: Request) -> object:
+        market = self._market(request)
+        quote = self.engine.quotes[market.instrument]
+        return {_pair(market): {"a": [quote.ask, "1", "1.000"], "b": [quote.bid, "1", "1.000"], "c": [quote.bid, "1"]}}
+
+    def _depth(self, request: Request) -> object:
+        market = self._market(request)
+        quote, at_s = self.engine.quotes[market.instrument], self.engine.now() // NS_PER_S
+        return {_pair(market): {"asks": [[quote.ask, "1.000", at_s]], "bids": [[quote.bid, "1.000", at_s]]}}
+
+    def _tape(self, request: Request) -> object:
+        market, since, count = (
+            self._market(request),
+            int(request.params.get("since", 0)),
+            int(request.params.get("count", 1000)),
+        )
+        since *= NS_PER_S if since < 10 * NS_PER_S else 1  # either seconds, or the `last` of the page before
+        prints = [each for each in self.engine.tape[market.instrument] if each.at > since]
+        prints = prints[:count] if since else prints[-count:]
+        rows = [[each.price, each.quantity, each.at / NS_PER_S, "s", "m", "", each.number] for each in prints]
+        return {_pair(market): rows, "last": str(prints[-1].at if prints else since)}
+
+    def _candles(self, request: Request) -> object:
+        market, since_s = self._market(request), int(request.params.get("since", 0))
+        rows = [
+            [bar.start_s, *bar.prices, bar.turnover / bar.volume, bar.volume, bar.trades]
+            for bar in candles(self.engine.tape[market.instrument], int(request.params.get("interval", 1)) * 60)
+            if bar.start_s > since_s
+        ]
+        return {_pair(market): rows[-720:], "last": rows[-2][0] if len(rows) > 1 else since_s}
+
+    def _key(self, _: Request) -> object:
+        granted = PERMISSIONS + ["withdraw-funds"] * self.engine.can_withdraw
+        return {"apiKey": self.key, "nonceWindow": "0", "permissions": granted, "queryFrom": "0", "queryTo": "0"}
+
+    def _balances(self, _: Request) -> object:
+        return {
+            _asset(code): {"balance": f"{total:f}", "hold_trade": f"{self.engine.locked(code):f}"}
+            for code, total in list(self.engine.account.balances.items())
+        }
+
+    def _fees(self, request: Request) -> object:
+        market = self._market(request)
+        rates = {"fees": market.taker_bps, "fees_maker": market.maker_bps}
+        return {name: {_pair(market): {"fee": (bps or ZERO) / 100}} for name, bps in rates.items()}
+
+    def _add(self, request: Request) -> object:
+        params = request.params
+        if "deadline" in params:
+            left_s = datetime.fromisoformat(params["deadline"]).timestamp() - self.engine.now() / NS_PER_S
+            if not 0 < left_s <= MAX_DEADLINE_S:
+                raise ValueError("deadline")
+        kind, flags = TYPES[params["ordertype"]], params.get("oflags", "").split(",")
+        if params["type"] not in ("buy", "sell") or "viqc" in flags or params.keys() & {"leverage", "validate"}:
+            raise ValueError("not simulated")
+        placement = Placement(
+            id=_client_id(params),
+            instrument=self._market(request).instrument,
+            side=params["type"],
+            order_type=kind,
+            quantity=Decimal(params["volume"]),
+            limit_price=Decimal(params["price"]) if kind == "limit" else None,
+            trigger_price=None if kind in ("market", "limit") else Decimal(params["price"]),
+            time_in_force="post_only" if "post" in flags else "ioc" if params.get("timeinforce") == "IOC" else "gtc",
+            send_by=0,
+        )
+        (order,) = self.engine.submit([placement], may_trigger=True)
+        return {"descr": {"order": self._row(order)["descr"]["order"]}, "txid": [_txid("O", order.number)]}
+
+    def _cancel(self, request: Request) -> object:
+        params = request.params
+        order = (
+            self.engine.find(_client_id(params))
+            if "cl_ord_id" in params
+            else self.engine.order(_number(params["txid"]))
+        )
+        if not (order and self.faults.cancel(order)):
+            raise _error("EOrder:Unknown order")
+        return {"count": 1}
+
+    def _orders(self, request: Request, *, is_open: bool) -> list[Order]:
+        wanted, orders = _client_id(request.params), reversed(self.engine.all_orders())
+        return [each for each in orders if (each.status == "open") == is_open and wanted in ("", each.placement.id)]
+
+    def _closed(self, request: Request) -> object:
+        params = request.params
+        orders = [each for each in self._orders(request, is_open=False) if _within(params, each.updated_at)]
+        return {"closed": self._rows(orders[int(params.get("ofs", 0)) :][:PAGE]), "count": len(orders)}
+
+    def _query(self, request: Request) -> object:
+        if not request.params.get("userref", "0").lstrip("-").isdecimal():
+            raise ValueError("userref")
+        orders = [self.engine.order(_number(txid)) for txid in request.params["txid"].split(",")]
+        if not all(orders):
+            raise _error("EOrder:Invalid order")
+        return self._rows(list(filter(None, orders)))
+
+    def _history(self, request: Request) -> object:
+        params = request.params
+        trades = [each for name in self.engine.markets for each in self.engine.trades(name) if _within(params, each.at)]
+        page = sorted(trades, key=lambda each: -int(each.id))[int(params.get("ofs", 0)) :][:PAGE]
+        rows = {_txid("T", int(each.id)): self._trade(each) for each in self.faults.garble(page)}
+        return {"trades": rows, "count": len(trades)}
+
+    def _rows(self, orders: list[Order]) -> dict[str, Any]:
+        return {_txid("O", order.number): self._row(order) for order in orders}
+
+    def _row(self, order: Order) -> dict[str, Any]:
+        placement = order.placement
+        pair, kind = _altname(self.engine.markets[placement.instrument]), TYPE_NAMES[placement.order_type]
+        price = placement.trigger_price or placement.limit_price
+        words = f"{placement.side} {placement.quantity:.8f} {pair} @ {kind.replace('-', ' ')} {price or ''}".strip()
+        row = {
+            "refid": None,
+            "userref": None,
+            "status": {"open": "open", "filled": "closed"}.get(order.status, "canceled"),
+            "reason": order.reason or None,
+            "opentm": order.at / NS_PER_S,
+            "descr": {"pair": pair, "type": placement.side, "ordertype": kind, "price": price or "0", "order": words},
+            "vol": f"{placement.quantity:.8f}",
+            "vol_exec": f"{order.filled:.8f}",
+            "cost": f"{order.cost:.5f}",
+            "price": f"{order.cost / (order.filled or 1):.5f}",
+            "oflags": "post,fciq" if placement.time_in_force == "post_only" else "fciq",
+        }
+        if placement.id:
+            row["cl_ord_id"] = placement.id if len(placement.id) <= MAX_FREE_TEXT else str(UUID(placement.id))
+        return row if order.status == "open" else row | {"closetm": order.updated_at / NS_PER_S}
+
+    def _trade(self, trade: TradeReport) -> object:
+        market = self.engine.markets[trade.instrument]
+        fee_price = trade.price if trade.fee_currency == market.base else trade.fee_price or 1
+        return {
+            "ordertxid": _txid("O", int(trade.venue_order)),
+            "pair": _pair(market),
+            "time": trade.at // 1000 / 1e6,
+            "type": trade.side,
+            "ordertype": TYPE_NAMES[self.engine.orders[int(trade.venue_order)].placement.order_type],
+            "price": f"{trade.price:f}",
+            "cost": f"{trade.price * trade.quantity:f}",
+            "fee": f"{trade.fee * fee_price:f}",  # stated in the quote currency, whichever was charged
+            "vol": f"{trade.quantity:.8f}",
+            "trade_id": int(trade.id),
+            "maker": trade.is_maker,
+        }
+
+
+def _error(text: str) -> ResponseError:
+    return ResponseError(200, {"error": [text]})
+
+
+def _within(params: dict[str, Any], at: int) -> bool:
+    return Decimal(params.get("start", -1)) < Decimal(at) / NS_PER_S <= Decimal(params.get("end", "inf"))
+
+
+def _client_id(params: dict[str, Any]) -> str:
+    text = str(params.get("cl_ord_id", ""))
+    return text if len(text) <= MAX_FREE_TEXT else UUID(text).hex
+
+
+def _txid(letter: str, number: int) -> str:
+    return f"{letter}QUORM-{number // 10**6:05}-{number % 10**6:06}"
+
+
+def _number(txid: str) -> int:
+    digits = txid[6:].replace("-", "")
+    return int(digits) if digits.isdecimal() else 0
+
+
+def _asset(code: str) -> str:
+    return OLD_ASSETS.get(code, code)
+
+
+def _short(code: str) -> str:
+    return "XBT" if code == "BTC" else code
+
+
+def _altname(market: Market) -> str:
+    return _short(market.base) + _short(market.quote)
+
+
+def _pair(market: Market) -> str:
+    is_old = market.base in OLD_ASSETS and market.quote in OLD_ASSETS
+    return _asset(market.base) + _asset(market.quote) if is_old else _altname(market)
+
+
+def _listing(market: Market) -> object:
+    return {
+        "altname": _altname(market),
+        "wsname": f"{_short(market.base)}/{_short(market.quote)}",
+        "base": _asset(market.base),
+        "quote": _asset(market.quote),
+        "pair_decimals": len(f"{market.tick_size.normalize():f}".partition(".")[2]),
+        "lot_decimals": -market.lot_size.adjusted(),
+        "fees": [[0, float(market.taker_bps or 0) / 100]],
+        "fees_maker": [[0, float(market.maker_bps or 0) / 100]],
+        "ordermin": f"{market.min_quantity:f}",
+        "costmin": f"{market.min_notional:f}",
+        "tick_size": f"{market.tick_size:f}",
+        "status": "online",
+    }

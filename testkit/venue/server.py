@@ -1,0 +1,156 @@
+"""The test venue's HTTP server. A `Dialect` is one exchange's wire format: routes, signatures and error bodies.
+
+Clients keep the exchange's paths and replace only its scheme and host. The server listens on loopback only.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from decimal import Decimal
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+from typing import Any, NamedTuple
+from urllib.parse import parse_qsl
+
+import msgspec
+
+from quorum.testkit.venue.engine import Engine, RejectedError, Rule
+from quorum.testkit.venue.faults import Call, FaultError, Faults, Symptom
+
+MAX_BODY_BYTES = 1 << 16
+
+
+class Request(NamedTuple):
+    """A request as it was sent. Header names are in lower case."""
+
+    method: str
+    path: str
+    query: str
+    headers: Mapping[str, str]
+    body: str
+
+    @property
+    def params(self) -> dict[str, Any]:
+        """The query's parameters and the body's, whether that is a form or a JSON object."""
+        is_json = self.body.startswith("{")
+        posted = msgspec.json.Decoder(float_hook=Decimal).decode(self.body) if is_json else dict(parse_qsl(self.body))
+        return {**dict(parse_qsl(self.query)), **posted}
+
+
+class Response(NamedTuple):
+    """A status and a body that is sent as JSON."""
+
+    status: int
+    body: object
+    retry_after_s: float = 0.0
+
+
+class ResponseError(Exception):
+    """Raised by a dialect to answer with an error."""
+
+    def __init__(self, status: int, body: object) -> None:
+        super().__init__(status, body)
+        self.response = Response(status, body)
+
+
+Route = tuple[Call, Callable[[Request], object]]
+"""The kind of request, and the function that returns the response's body. All but `public` are authenticated."""
+
+
+class Dialect(ABC):
+    """An exchange's wire format in front of an engine."""
+
+    key = "test-key"
+    secret = "dGVzdC1zZWNyZXQ="  # noqa: S105 - public; in base64 because Kraken decodes it
+
+    def __init__(self, engine: Engine, faults: Faults) -> None:
+        self.engine, self.faults = engine, faults
+        self._routes = self.routes()
+
+    @abstractmethod
+    def routes(self) -> dict[str, Route]:
+        """Return the routes by method and path, such as `GET /orders`. The last segment may be `*`."""
+
+    @abstractmethod
+    def authenticate(self, request: Request) -> None:
+        """Raise ResponseError unless key, signature and time are valid. A delayed request is checked on arrival."""
+
+    @abstractmethod
+    def refusal(self, why: Rule | Symptom) -> Response:
+        """Return the exchange's answer to a broken rule or a fault. It is never called with `lost`."""
+
+    def malformed(self, what: str) -> Response:
+        """Return the answer to a missing or unreadable parameter."""
+        return Response(400, {"error": f"missing or malformed parameter: {what}"})
+
+    def answer(self, request: Request) -> Response | None:
+        """Return the response, or None if it is lost."""
+        name = f"{request.method} {request.path}"
+        route = self._routes.get(name) or self._routes.get(f"{name.rpartition('/')[0]}/*")
+        if route is None:
+            return Response(404, {"error": f"the test venue does not simulate {name}"})
+        try:
+            return self.faults.run(route[0], lambda: self._carry_out(route, request))
+        except FaultError as error:
+            if error.symptom == "lost":
+                return None
+            return self.refusal(error.symptom)._replace(retry_after_s=error.retry_after_s)
+
+    def _carry_out(self, route: Route, request: Request) -> Response:
+        call, handle = route
+        try:
+            if call != "public":
+                self.authenticate(request)
+            return Response(200, handle(request))
+        except ResponseError as error:
+            return error.response
+        except RejectedError as error:
+            return self.refusal(error.rule)
+        except (KeyError, ValueError, ArithmeticError, msgspec.DecodeError) as error:
+            return self.malformed(str(error))
+
+
+@contextmanager
+def serve(answer: Callable[[Request], Response | None], port: int = 0) -> Iterator[str]:
+    """Serve in a thread until the block ends, and yield the URL. Raises OSError if the port is taken."""
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
+
+        def handle(self) -> None:
+            with suppress(ConnectionError):
+                super().handle()
+
+        def do_GET(self) -> None:
+            headers = {name.lower(): value for name, value in self.headers.items()}
+            length = headers.get("content-length", "0")
+            if not length.isdecimal() or int(length) > MAX_BODY_BYTES:
+                self.send_error(413)
+                return
+            path, _, query = self.path.partition("?")
+            posted = self.rfile.read(int(length)).decode(errors="replace")
+            response = answer(Request(self.command, path, query, headers, posted))
+            if response is None:
+                self.close_connection = True
+                return
+            body = msgspec.json.encode(response.body)
+            self.send_response_only(response.status)
+            self.send_header("Content-Type", "application/json")
+            self.send_header("Content-Length", str(len(body)))
+            if response.retry_after_s:
+                self.send_header("Retry-After", str(math.ceil(response.retry_after_s)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        do_POST = do_PUT = do_DELETE = do_GET  # noqa: N815
+
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+        Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()

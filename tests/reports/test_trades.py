@@ -1,0 +1,264 @@
+from __future__ import annotations
+
+import csv
+from decimal import Decimal, localcontext
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorum.agents.pipeline import Desk
+from quorum.replay.rundir import RunDir
+from quorum.reports.measures.trades import iso
+from quorum.reports.pages.outputs import finish
+from quorum.reports.pages.results import Results, read_results
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.accounting import PositionChanged
+from tests.replay.fake_run import START, FakeRun, book_of
+from tests.replay.plausible import HOSTILE, plausible
+
+BTC, ETH = "BTC/USD@x", "ETH/USD@x"
+CENT = Decimal("0.01")
+
+
+class Session:
+    """A run with a few orders, one minute apart, each filled at its price."""
+
+    def __init__(self, root: Path, *instruments: str) -> None:
+        self.run = FakeRun(root / "run", book_of(*(instruments or (BTC,))))
+        self.at = START
+        for name in self.run.last:
+            self.run.price(name, START, 100.0)
+
+    def trade(self, side: str, quantity: str, price: str, fee: str = "0", instrument: str = BTC) -> str:
+        self.at += NS_PER_MIN
+        order = self.run.order(instrument, self.at, side, quantity)
+        self.run.fill(order, self.at, price, fee=fee)
+        return order.id
+
+    def read(self) -> Results:
+        self.run.mark(self.at + NS_PER_MIN)
+        return read_results(RunDir(self.run.write()), {})
+
+    def rows(self, name: str = "trades.csv") -> list[dict[str, str]]:
+        finish(self.run.root, {}, report=False)
+        with (self.run.root / name).open(encoding="utf-8", newline="") as file:
+            return list(csv.DictReader(file))
+
+
+def test_a_round_trip_runs_from_flat_to_flat(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    first, second = session.trade("buy", "2", "100", "1"), session.trade("buy", "2", "110", "1")
+    third, fourth = session.trade("sell", "1", "120", "0.5"), session.trade("sell", "3", "130", "1.5")
+    (trip,) = session.read().ledger.closed
+    assert (trip.side, trip.quantity, trip.fills) == ("long", Decimal(4), 4)
+    assert (trip.entry_price, trip.exit_price) == (Decimal(105), Decimal("127.5"))
+    assert (trip.gross, trip.fees, trip.net) == (Decimal(90), Decimal(4), Decimal(86))
+    assert (trip.opened_at, trip.closed_at) == (START + NS_PER_MIN, START + 4 * NS_PER_MIN)
+    assert (trip.entry_orders, trip.exit_orders) == ((first, second), (third, fourth))
+
+
+def test_a_short_position_profits_from_a_falling_price(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    session.trade("sell", "2", "100", "1")
+    session.trade("buy", "2", "90", "1")
+    (trip,) = session.read().ledger.closed
+    assert (trip.side, trip.gross, trip.net) == ("short", Decimal(20), Decimal(18))
+
+
+def test_a_fill_that_reverses_a_position_splits_its_fee(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    session.trade("buy", "1", "100", "1")
+    session.trade("sell", "4", "110", "4")
+    results = session.read()
+    (closed,), (still,) = results.ledger.closed, results.ledger.open()
+    assert (closed.side, closed.gross, closed.fees) == ("long", Decimal(10), Decimal(2))
+    assert (still.side, still.quantity, still.fees) == ("short", Decimal(3), Decimal(3))
+    assert still.closed_at is None
+    assert results.summary.open_trades == 1
+    assert results.summary.metrics["trades"] == 1
+
+
+def test_round_trips_csv_gives_a_net_result_only_to_closed_trips(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    entry, reversal = session.trade("buy", "1", "300", "1"), session.trade("sell", "4", "310", "4")
+    session.read()
+    closed, still = session.rows("round_trips.csv")
+    names = "number side holding_s quantity entry_price exit_price gross_pnl fees net_pnl return_pct".split()
+    assert ",".join(closed[name] for name in names) == "1,long,60,1,300,310,10,2,8,2.66666666666667"
+    assert ",".join(still[name] for name in names) == "2,short,,3,310,,0,3,,"
+    assert (closed["entry_order_ids"], closed["exit_order_ids"]) == (entry, reversal)
+    assert (still["opened_at"], still["closed_at"]) == (closed["closed_at"], "")
+
+
+def test_a_reason_in_round_trips_csv_is_never_a_formula(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.reports.explain.evidence.Reasons.why", lambda *_: "\t=1+\n1")
+    session = Session(tmp_path)
+    session.trade("buy", "1", "100")
+    session.read()
+    assert session.rows("round_trips.csv")[0]["entry_reason"] == "'=1+ 1"
+
+
+def test_round_trips_are_separate_for_each_instrument(tmp_path: Path) -> None:
+    session = Session(tmp_path, BTC, ETH)
+    session.trade("buy", "1", "100")
+    session.trade("sell", "1", "100", instrument=ETH)
+    session.trade("sell", "1", "101")
+    session.trade("buy", "1", "102", instrument=ETH)
+    nets = {trip.instrument: trip.net for trip in session.read().ledger.closed}
+    assert nets == {BTC: Decimal(1), ETH: Decimal(-2)}
+
+
+def test_time_in_market_counts_overlapping_positions_once(tmp_path: Path) -> None:
+    session = Session(tmp_path, BTC, ETH)
+    session.trade("buy", "1", "100")  # minute 1
+    session.trade("buy", "1", "100", instrument=ETH)
+    session.trade("sell", "1", "100")
+    session.trade("sell", "1", "100", instrument=ETH)  # minute 4
+    assert session.read().summary.metrics["time_in_market_pct"] == 60.0
+
+
+@pytest.mark.slow
+@given(
+    st.lists(
+        st.tuples(st.sampled_from(("buy", "sell")), st.integers(1, 9), st.integers(50, 150)),
+        min_size=1,
+        max_size=15,
+    )
+)
+def test_round_trips_add_up_to_the_books_totals(
+    tmp_path_factory: pytest.TempPathFactory, orders: list[tuple[str, int, int]]
+) -> None:
+    session = Session(tmp_path_factory.mktemp("run"))
+    for side, quantity, price in orders:
+        session.trade(side, str(quantity), str(price), "0.7")
+    ledger = session.read().ledger
+    trips = [*ledger.closed, *ledger.open()]
+    assert sum(trip.gross for trip in trips) == pytest.approx(session.run.realised, abs=Decimal("1e-6"))
+    assert sum(trip.fees for trip in trips) == pytest.approx(session.run.fees, abs=Decimal("1e-20"))
+    assert sum(trip.fills for trip in trips) == len(orders) + sum(  # a reversing fill belongs to two
+        bool(set(a.exit_orders) & set(b.entry_orders)) for a, b in pairwise(trips)
+    )
+
+
+PRICES = st.builds(
+    lambda digits, exponent: Decimal(digits).scaleb(exponent), st.integers(10**5, 10**6 - 1), st.integers(-17, 3)
+)
+"""Prices from 1e-12 to 1e9 with six digits."""
+
+
+@pytest.mark.slow
+@given(
+    PRICES,
+    st.lists(st.tuples(st.integers(-3, 3), st.integers(1, 10**6), st.integers(-200, 200)), min_size=1, max_size=12),
+)
+def test_trades_csv_adds_up_to_the_account_at_any_price(
+    tmp_path_factory: pytest.TempPathFactory, price: Decimal, orders: list[tuple[int, int, int]]
+) -> None:
+    """Orders of about 10,000 USD partly close and reverse positions, booked by the real portfolio agent."""
+    run = FakeRun(tmp_path_factory.mktemp("run") / "run", book_of(BTC))
+    run.price(BTC, START, float(price))
+    portfolio = Desk(run.book).portfolio
+    lot = (Decimal(10_000) / price).to_integral_value() or Decimal(1)
+    worths = []
+    for n, (side, part, move) in enumerate(orders, start=1):
+        paid = price * (1000 + move) / 1000
+        quantity = max(lot * part / 10**6, Decimal("0.0001")).quantize(Decimal("0.0001")) * (abs(side) or 1)
+        order = run.order(BTC, START + n, "buy" if side > 0 else "sell", str(quantity))
+        fill = run.filled(order, START + n, paid)
+        (changed,) = portfolio.on_order_filled(fill)
+        assert isinstance(changed, PositionChanged)
+        run.append(changed)
+        held = portfolio.state.positions[0]
+        assert abs(changed.average_price * changed.quantity - held.cost) < CENT
+        worths.append(portfolio.state.cash + held.quantity * paid)
+    finish(run.write(), {}, report=False)
+    finish(run.root, {}, report=False)
+    with (run.root / "trades.csv").open(encoding="utf-8", newline="") as file:
+        rows = list(csv.DictReader(file))
+    assert sum(Decimal(row["pnl"]) for row in rows) == portfolio.state.realised
+    assert all(abs(Decimal(row["equity"]) - worth) < CENT for row, worth in zip(rows, worths, strict=True))
+
+
+def test_a_trade_row_contains_the_fill_and_the_resulting_equity(tmp_path: Path) -> None:
+    session = Session(tmp_path, BTC, ETH)
+    session.trade("buy", "2", "100.5", "0.25", instrument=ETH)
+    order = session.trade("buy", "1.50", "110", "0.1")
+    session.trade("sell", "1.5", "120", "0.1")
+    session.read()
+    row = session.rows()[1]
+    assert ",".join(row) == "timestamp,instrument,action,quantity,price,fee,pnl,equity,reasoning,verdict_ids,order_id"
+    assert row == {
+        "timestamp": "2017-01-01T00:02:00.000Z",
+        "instrument": BTC,
+        "action": "BUY",
+        "quantity": "1.5",
+        "price": "110",
+        "fee": "0.1",
+        "pnl": "0",
+        "equity": "99998.65",  # after fees, and a loss on 2 ETH bought at 100.5 and marked at 100
+        "reasoning": "entry: EMA 20 crossed above EMA 50 while the vote says BUY",
+        "verdict_ids": "",
+        "order_id": order,
+    }
+    assert (session.rows()[2]["pnl"], session.rows()[2]["equity"]) == ("15", "100013.55")
+
+
+def test_a_trade_row_lists_its_votes_and_verdict_ids(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    votes = [("BUY", 0.7, "good\nnews"), ("BUY", 0.6, "x" * 500), ("", 0.0, "")]
+    signal = session.run.question(BTC, session.at, votes, [])
+    order = session.run.order(BTC, session.at + NS_PER_MIN, "buy", "1", consensus=signal.id)
+    session.run.fill(order, session.at + NS_PER_MIN, "100")
+    session.read()
+    (row,) = session.rows()
+    words, ids = row["reasoning"], row["verdict_ids"].split(" ")
+    assert " | vader BUY 0.70 (good news); textblob BUY 0.60 (xxx" in words
+    assert words.endswith("…); trend did not answer (timeout)")
+    assert ids == [vote.verdict for vote in signal.votes]
+
+
+def test_csv_cells_never_start_a_formula_or_break_a_line(tmp_path: Path) -> None:
+    root = plausible(tmp_path / "run", BTC, days=5)
+    results = read_results(RunDir(root), {})
+    finish(root, {}, report=False)
+    with (root / "trades.csv").open(encoding="utf-8", newline="") as file:
+        rows = list(csv.reader(file))
+    assert len(rows) == 1 + results.ledger.fills
+    assert len((root / "trades.csv").read_text(encoding="utf-8").splitlines()) == len(rows)
+    assert any(HOSTILE[:20] in row[8] for row in rows)
+    assert all(row[8][:1] not in "=+-@" for row in rows[1:])
+
+
+def test_amounts_do_not_depend_on_the_callers_decimal_context(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    session.trade("buy", "3", "100.123456789", "1")
+    session.trade("sell", "3", "100.987654321", "1")
+    root = session.run.root
+    session.run.mark(session.at)
+    session.run.write()
+    with localcontext(prec=5):
+        finish(root, {}, report=False)
+    assert session.rows()[1]["equity"] == "100000.5925926"
+
+
+@pytest.mark.parametrize(
+    ("ns", "text"),
+    [(START, "2017-01-01T00:00:00.000Z"), (START + 1, "2017-01-01T00:00:00.000000001Z")],
+)
+def test_times_are_iso_8601(ns: int, text: str) -> None:
+    assert iso(ns) == text
+
+
+def test_rejects_a_position_change_without_its_fill(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    session.trade("buy", "1", "100")
+    root = session.run.write()
+    journal = root / "log" / "journal.jsonl"
+    remaining = [line for line in journal.read_bytes().splitlines(keepends=True) if b"OrderFilled" not in line]
+    journal.write_bytes(b"".join(remaining))
+    with pytest.raises(ArchiveError, match="refers to a fill that is missing from the journal"):
+        read_results(RunDir(root), {})

@@ -1,0 +1,38 @@
+"""Readers of the log follow an entry through its child orders."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from quorum.agents.pipeline import Desk
+from quorum.api.trading.orders import order_of
+from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.timeline import Timeline
+from quorum.reports.timeline.why_not import why_not
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import TradeRequested
+from tests.agents.answers import filled
+from tests.agents.builders import BTC, bar, clock, make_book, make_input
+from tests.agents.trading import orders_in
+
+
+def test_a_twap_is_working_between_its_slices_and_its_stops_have_one_level() -> None:
+    book = make_book(execution={"style": "twap", "steps": 2}, risk={"manual_trades": True}, strategy={"stop_atr": 2.0})
+    desk, timeline = Desk(book), Timeline(book)
+
+    def send(event: Event) -> list[Event]:
+        entry = replace(event, book=book.name, seq=timeline.last_seq + 1)
+        answers = desk.apply(entry)
+        add_events(timeline, [entry, *answers])
+        timeline.last_seq = entry.seq
+        return answers
+
+    for minute in range(1, 5):
+        send(bar(minute, 100.0, 101.0, 99.0))
+    request = make_input(TradeRequested, 4, "book", operator="ann", instrument=BTC, target="long")
+    send(filled(orders_in(send(request))["entry"], 100.0))
+    assert order_of(timeline, request).status == "working"
+    assert "execution.style" in [each.setting for each in why_not(timeline, timeline.last_seq).instruments[BTC]]
+    send(filled(orders_in(send(clock(5)))["entry"], 101.0))
+    assert order_of(timeline, request).status == "filled"
+    assert [str(each.level) for each in timeline.state_at(timeline.last_seq).orders] == ["96", "96"]

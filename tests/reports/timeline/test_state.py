@@ -1,0 +1,110 @@
+"""The projected state equals that of a desk replayed to the same entry, through hostile markets and edits."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from random import Random
+
+import pytest
+
+from quorum.agents.running import RunningBook
+from quorum.reports.timeline import timeline as module
+from quorum.reports.timeline.causes import chain_of
+from quorum.reports.timeline.chart import chart_of
+from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.timeline import Timeline
+from quorum.reports.timeline.why_not import why_not
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import book_of
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.topics import TOPIC_OF
+from quorum.strategies.runtime import live
+from tests.reports.timeline.truth import assert_equal
+from tests.simulation.changing import SimulatedRun
+from tests.simulation.edits import RULES
+from tests.simulation.test_changing import SEEDS, run_of
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
+some_seeds = pytest.mark.parametrize("seed", sampled(SEEDS, 4))
+
+
+@pytest.fixture(autouse=True)
+def _many_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 7)
+
+
+def empty(run: SimulatedRun) -> Timeline:
+    first = run.answers[0][0]
+    assert isinstance(first, BookChanged)
+    timeline = Timeline(book_of(first.settings))
+    timeline.last_seq = len(run.journal)
+    return timeline
+
+
+def filled(run: SimulatedRun) -> Timeline:
+    timeline = empty(run)
+    add_events(timeline, [event for answers in run.answers for event in answers] + run.journal)
+    return timeline
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
+    run = run_of(seed)
+    timeline, running = filled(run), RunningBook(run.journal[0].book, runtime=live(RULES))
+    for entry in run.journal:
+        list(running.process([entry]))
+        assert running.desk
+        assert_equal(timeline.state_at(entry.seq), running.desk)
+
+
+@some_seeds
+def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: int) -> None:
+    run, random = run_of(seed), Random(seed)
+    topics: dict[str, list[Event]] = defaultdict(list, journal=list(run.journal))
+    for event in (event for answers in run.answers for event in answers):
+        topics[TOPIC_OF[type(event)]] += [event] * random.randint(1, 2)
+    timeline, expected = empty(run), filled(run)
+    add_events(timeline, topics.pop("books"))
+    while waiting := [events for events in topics.values() if events]:
+        events, count = random.choice(waiting), random.randint(1, 30)
+        add_events(timeline, events[:count])
+        del events[:count]
+        timeline.state_at(timeline.last_seq)
+    for entry in run.journal:
+        assert timeline.state_at(entry.seq) == expected.state_at(entry.seq)
+
+
+@some_seeds
+def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 10**9)
+    run = run_of(seed)
+    watched, unwatched = empty(run), empty(run)
+    for entry, answers in zip(run.journal, run.answers, strict=True):
+        for timeline in (watched, unwatched):
+            add_events(timeline, [entry, *answers])
+        watched.last_seq = entry.seq
+        state = watched.state_at(entry.seq)
+        if entry.seq % 50 == 0:
+            assert state == unwatched.state_at(entry.seq)
+            assert watched.state_at(entry.seq - 5) == unwatched.state_at(entry.seq - 5)
+
+
+@some_seeds
+def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
+    timeline, expected = filled(run_of(seed)), filled(run_of(seed))
+    timeline.forget_before(timeline.last_seq // 2)
+    assert sum(map(len, timeline.market.values())) < sum(map(len, expected.market.values()))
+    for seq in range(timeline.first_seq, timeline.last_seq + 1):
+        assert timeline.state_at(seq) == expected.state_at(seq)
+
+
+@some_seeds
+def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
+    timeline = filled(run_of(seed))
+    for event in timeline.events[::3]:
+        assert all(step.event.seq <= event.seq for step in chain_of(timeline, event).causes)
+        assert all(why_not(timeline, event.seq).instruments.values())
+    for instrument in timeline.market:
+        times = chart_of(timeline, instrument, timeline.time_at(1), timeline.now, 50).candles.time_s
+        assert times == sorted(set(times))

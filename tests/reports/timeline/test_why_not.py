@@ -1,0 +1,95 @@
+"""Each thing that keeps a book from trading is named, with the setting that decides it."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.reports.timeline.causes import chain_of
+from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.timeline import Timeline
+from quorum.reports.timeline.why_not import why_not
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.events.control import BookPaused, ClockTicked
+from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeRejected
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.texts import TweetPosted
+from tests.agents.builders import BTC, bar, make_book
+
+BOOK = Book(name="b", instruments=(Instrument(id=BTC, shortable=False),))
+BAR = bar(1, 100.0)
+
+
+def event(kind: type[Event], key: str = BTC, minutes: int = 0, **fields: Any) -> Event:
+    at = BAR.observed_at + minutes * NS_PER_MIN
+    return kind(id=kind.__name__, key=key, occurred_at=at, observed_at=at, **fields)
+
+
+def vote(action: str) -> Event:
+    return event(ConsensusReached, instrument=BTC, question="q", action=action, confidence=1.0, agree=2, of=3, votes=())
+
+
+def timeline_of(*events: Event, book: Book = BOOK) -> Timeline:
+    timeline = Timeline(book)
+    add_events(timeline, [replace(each, book="b", seq=each.seq or n) for n, each in enumerate((BAR, *events), 1)])
+    timeline.last_seq = len(events) + 1
+    return timeline
+
+
+PAUSE = event(BookPaused, "b", operator="ann", reason="lunch")
+HALT: dict[str, Any] = {"rule": "flash_move", "limit": 5.0, "value": 7.0, "until": 0}
+TOO_MANY: dict[str, Any] = {
+    "reason": "too many orders",
+    "limit": "max_orders_per_day",
+    "limit_value": "3",
+    "value": "3",
+}
+
+
+@pytest.mark.parametrize(
+    ("events", "words", "setting"),
+    [
+        ([], "have not voted", "analysts.every_min"),
+        ([vote("HOLD")], "needs a vote for BUY or SELL", "consensus"),
+        ([vote("BUY")], "EMA 20 above EMA 50", "features.ema_slow"),
+        ([vote("SELL")], "cannot be sold short", "instruments.shortable"),
+        ([vote("BUY"), event(ClockTicked, minutes=6)], "The last price is 6", "risk.max_price_age_s"),
+        ([vote("BUY"), bar(61, 100.0), event(ClockTicked, minutes=60)], "expired after 60", "strategy.bias_ttl_min"),
+        ([PAUSE], "paused by ann: lunch", ""),
+        ([PAUSE, event(AlertRaised, seq=2, severity="info", text="no", refuses=PAUSE.id)], "not voted", "analysts"),
+        ([event(BreakerTripped, **HALT)], "at 7 % (limit 5 %)", "breakers"),
+        ([event(BreakerTripped, "OTHER@x", **HALT)], "not voted", "analysts"),
+        ([vote("BUY"), event(TradeRejected, instrument=BTC, proposal="p", **TOO_MANY)], "is 3", "risk.max_orders"),
+    ],
+)
+def test_the_first_obstacle(events: list[Event], words: str, setting: str) -> None:
+    timeline = timeline_of(*events)
+    first = why_not(timeline, timeline.last_seq).instruments[BTC][0]
+    assert words in first.sentence
+    assert first.setting.startswith(setting)
+
+
+def test_a_restriction_and_a_closed_venue_are_named() -> None:
+    book = make_book(risk={"restricted": [BTC], "hours": {"x": {"sessions": ["09:30-16:00"]}}})
+    restricted, closed, *_ = why_not(timeline_of(book=book), 1).instruments[BTC]
+    assert restricted.setting == "risk.restricted"
+    assert "closed until 2024-01-01 09:30" in closed.sentence
+
+
+def test_a_tweet_cannot_stand_in_for_a_decision_by_taking_its_id() -> None:
+    timeline = timeline_of(replace(event(TweetPosted, author="eve", text="hi"), id=vote("BUY").id), vote("BUY"))
+    assert isinstance(timeline.get(vote("BUY").id), ConsensusReached)
+    assert isinstance(timeline.at(2, vote("BUY").id), TweetPosted)
+
+
+def test_a_liquidation_is_named_and_lacks_no_order() -> None:
+    amounts: dict[str, Any] = dict.fromkeys(("quantity", "price", "fee", "leaves_quantity"), Decimal(1))
+    timeline = timeline_of(event(OrderFilled, order="external/liquidation/1", side="sell", **amounts))
+    chain = chain_of(timeline, timeline.events[0])
+    assert chain.causes[0].sentence.endswith("a liquidation by the venue")
+    assert not chain.missing

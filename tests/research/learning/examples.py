@@ -1,0 +1,14 @@
+"""Builds examples for tests."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorum.connectors.models.own.short import VOTES, short_prompt
+from quorum.research.learning.data.examples import Example, Kind
+from quorum.schemas.events.verdicts import Action
+
+
+def example(text: str, action: Action = "HOLD", kind: Kind = "outcome", **fields: Any) -> Example:
+    prompt = short_prompt(None, [text])
+    return Example(kind=kind, prompt=prompt, answer=VOTES[action], source="s", events=("e",), texts=(text,), **fields)

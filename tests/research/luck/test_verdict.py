@@ -1,0 +1,85 @@
+"""The verdict finds a planted edge, and is not fooled by what looks like one."""
+
+import numpy as np
+import pytest
+
+from benchmarks.luck import WORLDS, claims
+from quorum.agents.frame import Floats
+from quorum.reports.measures.curves import returns_on
+from quorum.research.luck.verdict import judge
+from quorum.schemas.base import NS_PER_DAY
+
+
+def run(sharpe: float, days: int = 365, seed: int = 0) -> Floats:
+    """Return a column of daily returns with exactly this annual Sharpe ratio."""
+    noise = np.random.default_rng(seed).standard_normal((days, 1))
+    return np.asarray(0.01 * ((noise - noise.mean()) / noise.std(ddof=1) + sharpe / 365**0.5))
+
+
+def test_the_same_result_is_skill_at_the_first_try_and_luck_at_the_hundredth() -> None:
+    assert judge(run(2.5), 0, 1, 365).sentence.startswith(
+        "Probably more than luck: this run has a Sharpe ratio of 2.50"
+    )
+    assert judge(run(2.5), 0, 100, 365).finding == "luck"
+    assert judge(run(2.5) * np.linspace(1, 0.1, 100), 0, 100, 365).finding == "skill"
+
+
+def test_another_runs_edge_does_not_rub_off() -> None:
+    both = np.hstack((run(0.5), run(5, seed=1)))
+    assert [judge(both, chosen, 2, 365).finding for chosen in (0, 1)] == ["luck", "skill"]
+
+
+@pytest.mark.parametrize("days_late", [0, 1])
+@pytest.mark.parametrize("fees", [0, 1e-5])
+def test_being_long_in_a_bull_market_is_not_skill(days_late: int, fees: float) -> None:
+    market = run(4)[:, 0]
+    own = 0.3 * np.append(np.zeros(days_late), market)[:365, None] - fees
+    assert judge(own, 0, 1, 365).finding == "skill"
+    assert judge(own, 0, 1, 365, market).finding == "market"
+
+
+def test_losing_less_than_the_market_is_not_skill() -> None:
+    market = run(-6)
+    assert judge(market + run(4, seed=1), 0, 1, 365, market[:, 0]).finding == "loss"
+
+
+def test_smoothed_returns_gain_nothing() -> None:
+    smooth = np.convolve(run(1)[:, 0], np.ones(8) / 8, "same")[:, None]
+    verdict = judge(smooth, 0, 1, 365)
+    assert verdict.figures
+    assert (verdict.figures.sharpe > 2.3, verdict.finding) == (True, "luck")
+
+
+@pytest.mark.parametrize(
+    ("returns", "trades", "reason"),
+    [
+        (run(20, 59), 500, "covers 59 days"),
+        (np.empty((0, 1)), 0, "covers 0 days"),
+        (run(5), 29, "closed 29 trades"),
+        (np.vstack((run(30, 20), np.zeros((300, 1)))), 500, "on 20 days"),
+    ],
+)
+def test_too_little_data_cannot_tell(returns: Floats, trades: int, reason: str) -> None:
+    verdict = judge(returns, 0, 1, 365, trades=trades)
+    assert (verdict.finding, verdict.figures) == ("unknown", None)
+    assert reason in verdict.sentence
+
+
+def test_an_implausible_result_is_questioned() -> None:
+    assert "look-ahead" in judge(run(12), 0, 1, 365).sentence
+
+
+def test_ruin_is_final() -> None:
+    equity = np.array([100.0, 50, -10, -30, 20])
+    assert returns_on(np.arange(4), np.arange(5) * NS_PER_DAY, equity) == (-0.5, -1, 0, 0)
+
+
+@pytest.mark.slow
+def test_planted_experiments() -> None:
+    assert sum(claims(WORLDS[n % 5], 0, 365, n)[0] for n in range(60)) <= 6
+    assert sum(claims(WORLDS[n % 5], 6, 365, n)[0] for n in range(20)) >= 18
+
+
+def test_every_favourable_verdict_says_how_to_declare_unlogged_trials() -> None:
+    sentences = [judge(run(sharpe), 0, 1, 365).sentence for sharpe in (0.5, 2.5, 10)]
+    assert ["--other-trials" in sentence for sentence in sentences] == [False, True, True]

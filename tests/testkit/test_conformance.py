@@ -1,0 +1,130 @@
+"""An honest executor meets every requirement of the contract, and each requirement catches one that breaks it."""
+
+from __future__ import annotations
+
+import json
+from decimal import Decimal
+
+import msgspec
+import pytest
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.events.execution import OrderRequested
+from quorum.testkit.conformance.player import Settings
+from quorum.testkit.conformance.requirements import REQUIREMENTS, judge
+from quorum.testkit.conformance.script import play_on
+from tests.streams.executors import (
+    BOOK,
+    BROKEN,
+    Ahead,
+    CancelsWhatIsFilled,
+    Honest,
+    Idle,
+    MemoryStage,
+    Unreadable,
+    played_to,
+)
+
+
+def verdicts(executor: Honest) -> dict[str, str]:
+    return {finding.requirement: finding.verdict for finding in judge(*played_to(executor))}
+
+
+def test_an_honest_executor_passes_every_requirement() -> None:
+    assert verdicts(Honest()) == {requirement.name: "kept" for requirement in REQUIREMENTS}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", BROKEN, ids=lambda kind: kind.__name__)
+def test_a_broken_executor_is_caught_by_the_right_requirement(kind: type[Honest]) -> None:
+    assert {requirement for requirement, verdict in verdicts(kind()).items() if verdict == "broken"} == BROKEN[kind]
+
+
+class UnreadableFromTheStart(Honest):
+    def write(self, value: bytes, partition: int = 3) -> None:
+        super().write(value.replace(b'"observed_at":1', b'"observed_at":1.0'), partition)
+
+
+@pytest.mark.parametrize("kind", [Unreadable, Ahead, UnreadableFromTheStart])
+def test_an_unreadable_record_ends_the_run_without_open_orders(kind: type[Honest]) -> None:
+    executor = kind()
+    completed, replies = play_on(MemoryStage(executor), BOOK, Settings(price=Decimal(100)), executor.restart)
+    refused = next(reply for reply in replies if reply.refused)
+    assert executor.now - refused.at < 5 * NS_PER_S
+    assert executor.position == 0
+    assert not executor.open
+    assert not completed.restarted
+    assert judge(completed, replies)[0].breaches[0].text == refused.refused
+
+
+def test_every_requirement_catches_a_broken_executor() -> None:
+    assert set().union(*BROKEN.values()) == {requirement.name for requirement in REQUIREMENTS}
+
+
+def test_repeated_answers_with_new_timestamps_count_once() -> None:
+    played, replies = played_to(Honest())
+    later = [
+        msgspec.structs.replace(
+            reply, answer=msgspec.structs.replace(reply.answer, observed_at=reply.at, occurred_at=reply.at)
+        )
+        for reply in replies
+        if reply.answer is not None
+    ]
+    assert {finding.verdict for finding in judge(played, replies + later)} == {"kept"}
+
+
+def test_allows_a_fill_that_crosses_a_cancel() -> None:
+    class Crossed(Honest):
+        def end(self, order: str, reason: str) -> None:
+            entry = self.open.get(order)
+            super().end(order, reason)
+            if entry is not None and entry.order_type == "limit":
+                self.fill(entry, entry.quantity, self.price)
+
+    assert set(verdicts(Crossed()).values()) == {"kept"}
+
+
+def test_a_venue_with_its_own_prices_breaks_no_requirement() -> None:
+    class Venue(Honest):
+        def on_quote(self, price: Decimal, size: Decimal) -> None:
+            super().on_quote(Decimal("100.7"), size)
+
+    found = verdicts(Venue())
+    assert {requirement for requirement, verdict in found.items() if verdict != "kept"} == {
+        "protection",
+        "trigger",
+        "rest",
+    }
+    assert "broken" not in found.values()
+
+
+def test_reports_requirements_that_the_run_did_not_show() -> None:
+    played, replies = played_to(Honest())
+    findings = judge(msgspec.structs.replace(played, restarted=False), replies)
+    assert {finding.requirement for finding in findings if finding.verdict == "not shown"} == {"restart"}
+    shown = {requirement for requirement, verdict in verdicts(Idle()).items() if verdict != "not shown"}
+    assert {requirement.name for requirement in REQUIREMENTS} - shown == set(
+        "unasked expiry reduce-only closing protection trigger rest max_notional".split()
+    )
+
+
+def test_a_breach_names_its_order_scenario_and_record() -> None:
+    findings = judge(*played_to(CancelsWhatIsFilled()))
+    (breach,) = [breach for finding in findings for breach in finding.breaches]
+    assert breach.scenario == "market"
+    assert breach.text == "OrderCanceled, but the order is filled"
+    assert json.loads(breach.record)["order"] == breach.order
+    assert breach.position.startswith("paper-fills/3/")
+
+
+class KeepsTheOldTrigger(Honest):
+    def place(self, order: OrderRequested) -> None:
+        super().place(msgspec.structs.replace(order, trigger_price=Decimal(1)) if order.replaces else order)
+
+
+@pytest.mark.parametrize(("kind", "broken"), [(Honest, set()), (KeepsTheOldTrigger, {"trigger"})])
+def test_a_book_with_exits_also_moves_a_stop(kind: type[Honest], broken: set[str]) -> None:
+    executor, book = kind(), msgspec.structs.replace(BOOK, exits=ExitSettings(trail_atr=1.0))
+    findings = judge(*play_on(MemoryStage(executor), book, Settings(price=Decimal(100)), executor.restart))
+    assert {finding.requirement for finding in findings if finding.verdict != "kept"} == broken

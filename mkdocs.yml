@@ -101,7 +101,7 @@ nav:
           - decisions/0004-the-wire-is-strict.md
           - decisions/0005-kafka-clients.md
           - decisions/0006-derived-ids.md
-          - decisions/0007-folded-questions.md
+          - decisions/0007-the-scan-only-skips.md
           - decisions/0008-the-lake.md
           - decisions/0009-record-first.md
           - decisions/0010-likeness-of-texts.md

@@ -7,7 +7,7 @@ limits asks the same questions and finds the same recorded answers. The exceptio
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import sha256
 from typing import Literal
 
@@ -67,30 +67,6 @@ def instruction_line(book: Book) -> bytes:
 def digest_of(instruction: bytes, parts: Iterable[PromptPart]) -> str:
     """Return the SHA-256 of a prompt: an encoded instruction, and the parts that are shown."""
     return sha256(b"\n".join([instruction, *map(encode, parts)])).hexdigest()
-
-
-def skips_questions(book: Book) -> bool:
-    """Return whether a deadline outlasts the interval. The next scheduled question waits for it."""
-    return book.analysts.deadline_s > 60 * book.analysts.every_min
-
-
-def price_part(instrument: str, cites: str, observed_at: int, numbers: Sequence[float]) -> PricePart:
-    """Return the market data of a question. `numbers` are in the order of Shown."""
-    close, return_since_ask, ema_fast, ema_slow, rsi, atr, volatility, drawdown, bars = numbers
-    return PricePart(
-        cites=cites,
-        observed_at=observed_at,
-        instrument=instrument,
-        close=close,
-        return_since_ask=return_since_ask,
-        ema_fast=ema_fast,
-        ema_slow=ema_slow,
-        rsi=rsi,
-        atr=atr,
-        volatility=volatility,
-        drawdown=drawdown,
-        bars=int(bars),
-    )
 
 
 class SeenText(msgspec.Struct, kw_only=True):
@@ -240,13 +216,11 @@ class Analysts(Agent[AnalystsState]):
         return ()
 
     def _ask(self, cause: Event, index: int, trigger: Trigger) -> list[VerdictRequested]:
+        """Return one question's request to every model, or only to the screening model if there is one."""
         price = self._price_part(index, cause.observed_at)
         self.state.asked_at[index], self.state.asked_price[index] = price.observed_at, price.close
-        return self.requests(cause, trigger, price, *self.text_parts(price.instrument, cause.observed_at))
-
-    def requests(self, cause: Event, trigger: Trigger, price: PricePart, *texts: TextPart) -> list[VerdictRequested]:
-        """Return one question's request to every model, or only to the screening model if there is one."""
         instrument = price.instrument
+        texts = self.text_parts(instrument, cause.observed_at)
         draft = VerdictRequested(
             id="",
             key=instrument,
@@ -262,12 +236,6 @@ class Analysts(Agent[AnalystsState]):
             trigger=trigger,
         )
         return [self.derive(each, cause) for each in ([draft] if self._screen else self._rollout.requests(draft))]
-
-    def texts_until(self) -> int:
-        """Return the time until which a question may show a text that has already been received."""
-        texts, toned = self.state.texts, self._features.state.texts
-        last = max(texts[-1].observed_at if texts else -1, toned[-1][0] if toned else -1)
-        return last + self.book.text.window_min * NS_PER_MIN if last >= 0 else -1
 
     def text_parts(self, instrument: str, now: int) -> list[TextPart]:
         """Return the newest vetted texts about an instrument, newest first."""
@@ -286,8 +254,22 @@ class Analysts(Agent[AnalystsState]):
     def _price_part(self, index: int, now: int) -> PricePart:
         features = self._features
         instrument = features.instruments[index]
-        numbers = [*map(float, shown(features.state.rows, index, self.state.asked_price.item(index)))]
-        price = price_part(instrument, features.last_id(index), features.state.seen.item(index, f.SEEN_AT), numbers)
+        numbers = map(float, shown(features.state.rows, index, self.state.asked_price.item(index)))
+        close, return_since_ask, ema_fast, ema_slow, rsi, atr, volatility, drawdown, bars = numbers
+        price = PricePart(
+            cites=features.last_id(index),
+            observed_at=features.state.seen.item(index, f.SEEN_AT),
+            instrument=instrument,
+            close=close,
+            return_since_ask=return_since_ask,
+            ema_fast=ema_fast,
+            ema_slow=ema_slow,
+            rsi=rsi,
+            atr=atr,
+            volatility=volatility,
+            drawdown=drawdown,
+            bars=int(bars),
+        )
         count, tone = features.tone(instrument, now)
         if count:
             price = replace(price, text_count=count, text_sentiment=tone or NEUTRAL)

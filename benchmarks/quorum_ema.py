@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from decimal import Decimal
-from functools import partial
 from importlib.metadata import version
 from itertools import islice
 from multiprocessing import get_context
@@ -40,7 +39,6 @@ from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.connectors.archive.folders import ROW_GROUP_ROWS, SCHEMAS
 from quorum.connectors.voters import VOTERS, offline_voters
 from quorum.replay.archive.sources import open_archive
-from quorum.replay.cassette.ahead import ask_ahead
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.collector import gc_paused
@@ -145,19 +143,14 @@ def replayed(
     recorded: RecordedVerdicts,
     *,
     log_type: type[FileLog] = FileLog,
-    in_batches: bool = True,
     runtime: Runtime = NO_CODE,
 ) -> Replay:
-    """Replay frames through the whole pipeline and write the log below `out`; `log_type` selects a full or reduced log.
-
-    Questions are asked `in_batches`, as in `quorum replay`, or one by one.
-    """
+    """Replay frames through the whole pipeline, and write a full or reduced log below `out`."""
     watch = Stopwatch()
     log = log_type(out)
     (out / BOOK).write_bytes(encode(book))
     gateway = ReplayGateway(book, recorded, offline_voters(book))
-    ahead = ask_ahead(book, gateway, are_logged=log_type is FileLog) if in_batches else None
-    engine = Engine(Desk(book, runtime), SimulatedExchange(book), gateway, log, ahead)
+    engine = Engine(Desk(book, runtime), SimulatedExchange(book), gateway, log)
     with gc_paused():  # as in every replay
         for _ in engine.run(frames):
             pass
@@ -197,8 +190,7 @@ def _measure(workload: Workload, book: Book, out: Path) -> None:
         recorded, reading = RecordedVerdicts.load(out / "whole"), watch.lap()
         run = again["recorded"] = replayed(book, frames, out / "recorded", recorded)
         again["reading"] = run._replace(time=Lap(*map(add, run.time, reading)))
-        again["single"] = replayed(book, frames, out / "single", nothing, in_batches=False)
-        decisions["applied"] = _decisions(book, frames, out, recorded)
+        decisions["decisions"] = replayed(book, frames, out / "decisions", recorded, log_type=DecisionLog)
         again["log"] = _logged_again(first, out / "whole" / "log", out / "log-alone")
     if any(other.log_sha256 != first.log_sha256 for other in again.values()):
         raise RuntimeError(f"a second run produced a different log: {first}, {again}")
@@ -240,25 +232,6 @@ def _logged_again(run: Replay, source: Path, out: Path) -> Replay:
             lap = watch.lap()
             wall_s, cpu_s = wall_s + lap.wall_s, cpu_s + lap.cpu_s
     return run._replace(time=Lap(wall_s=wall_s, cpu_s=cpu_s), log_sha256=digest)
-
-
-def _decisions(book: Book, frames: Sequence[Frame], out: Path, recorded: RecordedVerdicts) -> Replay:
-    """Replay with a log of decisions, in batches.
-
-    Raises RuntimeError if single questions give a different log, or the first rows do one by one.
-    """
-    run = partial(replayed, book, recorded=recorded, log_type=DecisionLog)
-    applied = run(frames, out / "applied")
-    _check_equal(run(frames, out / "asked", in_batches=False), applied)
-    rows = min(len(frames[0]), SCALAR_ROWS)
-    one_by_one = (frames[0].cut(row, row + 1) for row in range(rows))
-    _check_equal(run(one_by_one, out / "one-by-one", in_batches=False), run([frames[0].cut(0, rows)], out / "first"))
-    return applied
-
-
-def _check_equal(asked: Replay, applied: Replay) -> None:
-    if (asked.log_sha256, asked.orders, asked.equity) != (applied.log_sha256, applied.orders, applied.equity):
-        raise RuntimeError(f"asking in batches gives a different result: {asked}, {applied}")
 
 
 def _check_scalar(book: Book, frame: Frame, out: Path) -> None:

@@ -79,11 +79,10 @@ class Report(msgspec.Struct, frozen=True):
     run_loaded_cpu_s: float | None = None
     run_recorded_s: float | None = None
     run_recorded_cpu_s: float | None = None
-    run_applied_s: float | None = None
-    run_applied_cpu_s: float | None = None
+    run_decisions_s: float | None = None
+    run_decisions_cpu_s: float | None = None
     run_log_s: float | None = None
     run_log_cpu_s: float | None = None
-    run_single_cpu_s: float | None = None
     run_reading_cpu_s: float | None = None
 
 
@@ -208,7 +207,7 @@ def _workload(bars: int, setting: str) -> str:
 QUORUM = Engine("Quorum", (sys.executable, "-m", "benchmarks.quorum_ema"))
 PLAIN_LOOP = Engine("plain loop", (sys.executable, "benchmarks/peers/plain_loop_ema.py"))
 LOADED, GUARDED, ASKED = "Quorum, from Parquet", "Quorum, guarded", "Quorum, guarded, models asked"
-RECORDED, APPLIED = "Quorum, guarded, verdicts recorded", "Quorum, guarded, recorded, decisions logged"
+RECORDED, DECISIONS = "Quorum, guarded, verdicts recorded", "Quorum, guarded, recorded, decisions logged"
 LOG_ALONE, MODELS = "its full log alone, without any agent", ("vader", "textblob", "trend")
 PEERS = {
     RATIO_TO: "nautilus_ema.py",
@@ -260,7 +259,9 @@ def _runs(engine: Engine, setting: Setting, report: Report) -> list[Run]:
     """Split one report into runs: the one in memory, and the additional ones that Quorum makes."""
     has_own_trades = engine.name in (GUARDED, ASKED)
     runs = [Run(engine.name, setting.name, report, has_own_trades)]
-    others = {LOADED: "loaded"} if engine == QUORUM else {LOG_ALONE: "log", RECORDED: "recorded", APPLIED: "applied"}
+    others = (
+        {LOADED: "loaded"} if engine == QUORUM else {LOG_ALONE: "log", RECORDED: "recorded", DECISIONS: "decisions"}
+    )
     for name, field in others.items():
         wall_s, cpu_s = getattr(report, f"run_{field}_s"), getattr(report, f"run_{field}_cpu_s")
         if wall_s and cpu_s:

@@ -68,11 +68,10 @@ def _reports(setting: Setting, engines: Sequence[Engine]) -> list[Report]:
 def _models() -> Iterator[Result]:
     (report,) = _reports(USUAL, [ASKING])
     yield Result("three models asked every 15 minutes, full log", report.bars_per_cpu_s, PER_CPU_S, at_least=1e6)
-    yield Result("  one question at a time", BARS / (report.run_single_cpu_s or nan), PER_CPU_S)
     yield Result("the same from recorded answers", BARS / (report.run_recorded_cpu_s or nan), PER_CPU_S, at_least=1e6)
     yield Result("  including reading them", BARS / (report.run_reading_cpu_s or nan), PER_CPU_S)
     yield Result("  writing that log alone", BARS / (report.run_log_cpu_s or nan), PER_CPU_S)
-    yield Result("  recorded, with a log of decisions", BARS / (report.run_applied_cpu_s or nan), PER_CPU_S)
+    yield Result("  recorded, with a log of decisions", BARS / (report.run_decisions_cpu_s or nan), PER_CPU_S)
 
 
 def _against_peers(setting: Setting, at_least: float | None, ratios: dict[str, float | None]) -> Iterator[Result]:

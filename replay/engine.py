@@ -20,7 +20,6 @@ from quorum.agents.bulk.scan import MAX_NOTES
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
 from quorum.replay.archive.records import RANKS
-from quorum.replay.cassette.ahead import AskAhead
 from quorum.replay.formats import moment
 from quorum.replay.log import Log
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
@@ -66,19 +65,9 @@ class Engine:
     """A replay of one book."""
 
     def __init__(
-        self,
-        desk: Desk,
-        exchange: Exchange,
-        gateway: Gateway,
-        log: Log,
-        ahead: AskAhead | None = None,
-        predictor: Predictor | None = None,
+        self, desk: Desk, exchange: Exchange, gateway: Gateway, log: Log, predictor: Predictor | None = None
     ) -> None:
-        """Connect the parts without running anything.
-
-        With `ahead`, scheduled questions are asked in batches, and the scan applies their votes without dispatching
-        their events. The log is the same either way.
-        """
+        """Connect the parts without running anything."""
         self.desk, self.exchange, self.gateway, self.log = desk, exchange, gateway, log
         self.seq = 0
         """Position in the journal. Every input counts, including market data."""
@@ -96,16 +85,9 @@ class Engine:
         """Receives the equity marks that a scan passed. A host that needs no events for them can replace it."""
         self._predictor, self._predicted = predictor, 0
         """The book's model, and the number of market events that it has read. It is up to a frame ahead."""
-        self._ahead = ahead
-        if ahead is not None:
-            desk.expect_answers()
-            if not ahead.are_logged:
-                desk.outcomes.switch_off()
         self._pending: list[tuple[int, int, int, Event]] = []
         self._pushed = 0
         self._inputs: Iterator[Event] = iter(())
-        self._input_at = NEVER
-        """When the next text or command is observed. It may change the questions after it."""
         self._started = False
         self._horizon = NEVER
 
@@ -143,15 +125,14 @@ class Engine:
             self._tick(first)
 
     def _run_frame(self, frame: Frame) -> None:
-        """Process a frame: skip quiet rows in bulk and let the desk respond to the others.
+        """Process a frame: skip the rows that need no decision, and let the desk respond to the others.
 
         Other events are served when due.
         """
-        self.desk.prepare(frame)
         times = frame.observed_at
         lo, n, met = 0, len(frame), -1
         while lo < n and (not self.stop or lo == met):
-            due, rank = self._next_due(self.desk.loud_due)
+            due, rank = self._next_due(self.desk.dispatch_due)
             until = due if rank < MARKET_RANK or due == NEVER else due + 1
             if times.item(lo) >= until:
                 if lo == met:  # the exchange has processed this row, so what became due since then comes after it
@@ -160,16 +141,12 @@ class Engine:
                 mark = self.desk.due
                 self._process_next(*((mark, CLOCK_RANK) if mark < due else (due, rank)))
                 continue
-            if self._ahead is not None:
-                until = min(until, self._ahead.cover(self.desk, frame, lo, self._input_at))
             stop = self.desk.scan_and_note(frame, lo, n, until, self.exchange.watch)
             noted = self.desk.notes.rows
             self._count(frame, self._apply_notes(frame, lo) if noted else lo, stop)
             if stop > lo:
                 self.exchange.absorb(frame, lo, stop)
-            if self.desk.tick_is_due:
-                self._tick(self.desk.due)
-            elif stop < n and times.item(stop) < until and len(noted) < MAX_NOTES:
+            if stop < n and times.item(stop) < until and len(noted) < MAX_NOTES:
                 if stop != met and self._match_row(frame, stop):
                     met = stop
                 else:
@@ -181,23 +158,12 @@ class Engine:
 
         Return the next row.
         """
-        desk, notes, asked, ahead = self.desk, self.desk.notes, self.desk.asked, self._ahead
-        last, behind, per_ask = notes.rows[-1], notes.asked[-1], 0 if ahead is None else ahead.models
-        seqs = [before + row for before, row in enumerate(notes.rows, self.seq - lo + 1)]
-        if behind > asked:  # each question before a tick adds its verdicts
-            seqs = [seq + per_ask * (first - asked) for seq, first in zip(seqs, (asked, *notes.asked), strict=False)]
-        marks, verdicts = desk.mark(seqs), per_ask * (behind - asked)
-        self._count(frame, lo, last)
-        self.seq, self._pushed, self.now = self.seq + len(seqs) + verdicts, self._pushed + verdicts, notes.times[-1]
-        if ahead is not None and desk.has_asked:
-            applied = ahead.apply(desk, seqs)
-            self.now = applied.last_at
-            if ahead.are_logged:
-                applied.write(self.log, marks, desk.outcomes)
-                return last
-        if marks:
-            self.on_marks(marks)
-        return last
+        notes = self.desk.notes
+        marks = self.desk.mark([before + row for before, row in enumerate(notes.rows, self.seq - lo + 1)])
+        self._count(frame, lo, notes.rows[-1])
+        self.seq, self.now = self.seq + len(notes.rows), notes.times[-1]
+        self.on_marks(marks)
+        return notes.rows[-1]
 
     def _log_marks(self, marks: MarkedSpan) -> None:
         journal, derived = self.log.journal, self.log.derived
@@ -339,7 +305,6 @@ class Engine:
     def _next_input(self) -> None:
         """Read the next text or command from the archive and add it to the pending events."""
         event = next(self._inputs, None)
-        self._input_at = NEVER if event is None else event.observed_at
         if event is not None:
             self.inputs_pulled += 1
             self._push(event)

@@ -23,7 +23,6 @@ from quorum.agents.frame import BAR, TRADE, Frame
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.sources import Archive, archived_inputs, open_archive
-from quorum.replay.cassette.ahead import ask_ahead
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.voters import check_voters
@@ -132,8 +131,7 @@ class Run:
         watch, prices = TradingWatch(), PriceSampler(self.book)
         log = open_log(out, settings.log, watch.apply)
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
-        desk, ahead = Desk(self.book, REPLAY), ask_ahead(self.book, gateway, are_logged=settings.log == "full")
-        engine = self.engine = Engine(desk, SimulatedExchange(self.book), gateway, log, ahead, predictor)
+        engine = self.engine = Engine(Desk(self.book, REPLAY), SimulatedExchange(self.book), gateway, log, predictor)
         engine.stop = self._stopped.is_set()
 
         def show() -> None:

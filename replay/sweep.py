@@ -231,10 +231,10 @@ class SharedData:
     def _outcome(self, book: Book, setting: Setting) -> Outcome:
         desk, log = Desk(book, REPLAY), SweepLog()
         try:
-            gateway, ahead = self._answers.for_run(book)
+            gateway = self._answers.for_run(book)
             predictor = predictor_of(book)
             warmed = self._past.warm(desk, predictor) if self._past else None
-            engine = Engine(desk, SimulatedExchange(book), gateway, log, ahead, predictor)
+            engine = Engine(desk, SimulatedExchange(book), gateway, log, predictor)
             engine.on_marks = log.accounts.append
             for _ in engine.run(self._frames, self._inputs):
                 pass

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from quorum.agents.agent import NEVER
-from quorum.agents.bulk.layout import ASKED, MARKED, Arrays, NoteBuffer, Record, Watch, bounds_of, store_seen
-from quorum.agents.bulk.questions import apply_answers
+from quorum.agents.bulk.layout import Arrays, NoteBuffer, Watch, bounds_of, store_seen
 from quorum.agents.bulk.touch import touches
 from quorum.agents.frame import BAR, Columns, Floats, Ints
 from quorum.agents.rules.crossing import decide
@@ -23,11 +21,10 @@ from quorum.agents.rules.records import (
     store_row,
     terms_of,
 )
-from quorum.agents.rules.regime import regime_index
 from quorum.schemas.base import NS_PER_DAY
 
-PRICE, SEEN_AT = 0, 0
-"""Columns of `rows` and `seen`."""
+PRICE = 0
+"""Column of `rows`."""
 SPENT = Signal._fields.index("spent")
 MAX_NOTES = 2048
 """Maximum number of clock ticks that one scan notes."""
@@ -76,7 +73,7 @@ def store_equity(prices: Floats, marks: Floats, k: int, price: float, peak: floa
 
 @in_place
 def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
-    """Apply row `i`, quiet or not. Return the bits of what it leads to, and the equity that was checked."""
+    """Apply row `i`. Return the bits of what it leads to, and the equity that was checked."""
     kind, instrument, number, occurred_at, observed_at, values = frame
     rows, seen, settings, signals, heading, rules, prices, marks, limits, tripped, exposures = state
     k = instrument[i]
@@ -96,16 +93,16 @@ def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[i
 
 
 @inlined
-def apply_quiet_rows(
+def skip_rows(
     frame: Columns, state: Arrays, cash: float, watch: Watch, lo: int, hi: int, before: int
 ) -> tuple[int, bool]:
-    """Apply quiet rows of one instrument from `lo` on, as long as they are observed before `before`.
+    """Apply rows of one instrument from `lo` on, as long as they need no decision and are observed before `before`.
 
-    Returns the index of the first row that was not applied, and whether that row is not quiet.
+    Returns the index of the first row that was not applied, and whether an agent or the venue has to answer it.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
     rows, seen, settings, signals, heading, rules, prices, marks, limits, tripped, exposures = state
-    fixed, i, k, speaks = settings_of(settings), lo, instrument[lo], False
+    fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
     terms = terms_of(k, signals, heading, rules, marks, limits, tripped)
     row, peak, wake, bound = row_of(rows, k), marks[PEAK], watch.wake_at[k], bounds_of(watch.bounds, k)
     spent, last = terms.signal.spent, (prices[k], seen[k, 0])
@@ -113,8 +110,8 @@ def apply_quiet_rows(
         after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
         high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash)
         left, bits = decide(after, spent, terms)
-        speaks = (bits | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
-        if speaks:
+        needs_answer = (bits | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
+        if needs_answer:
             break
         row, peak, spent, last = after, high, left, (after.price, observed_at[i])
         i += 1
@@ -133,33 +130,21 @@ def apply_quiet_rows(
         signals[k, SPENT] = spent
         store_seen(seen, k, observed_at[i - 1], kind[i - 1], number[i - 1], int(values[i - 1, 5]), occurred_at[i - 1])
         store_equity(prices, marks, k, row.price, peak, terms.limits)
-    return i, speaks
+    return i, needs_answer
 
 
 @inlined
-def note(notes: NoteBuffer, n: int, row: int, tick: int, bits: int, asked: int, state: Arrays) -> None:
+def note(notes: NoteBuffer, n: int, row: int, tick: int, rows: Floats) -> None:
     """Note a clock tick before a row."""
-    ticks = notes.ticks
-    ticks[n, 0], ticks[n, 1], ticks[n, 2], ticks[n, 3] = row, tick, bits, asked
-    for k in range(len(state.rows)):
-        notes.prices[n, k], notes.seen_at[n, k] = state.rows[k, PRICE], state.seen[k, SEEN_AT]
-        if bits & ASKED:
-            notes.regimes[n, k] = regime_index(state.rows, k)
+    notes.ticks[n, 0], notes.ticks[n, 1] = row, tick
+    for k in range(len(rows)):
+        notes.prices[n, k] = rows[k, PRICE]
 
 
 @inlined
 def begin_day(state: Arrays, cash: float) -> None:
     """Record the book's equity at midnight."""
     state.marks[DAY_START] = equity_with(0, state.prices[0], state.prices, state.exposures, cash)
-
-
-@inlined
-def earliest(times: Ints) -> int:
-    """Return the earliest of these times."""
-    first = NEVER
-    for k in range(len(times)):
-        first = min(first, times[k])
-    return first
 
 
 @in_place
@@ -169,56 +154,33 @@ def scan(
     cash: float,
     watch: Watch,
     span: tuple[int, int, int, int],
-    timers: tuple[int, int, int, int, int],
-    asked: int,
-    record: Record,
+    timers: tuple[int, int, int],
     notes: NoteBuffer,
-) -> tuple[int, int, bool]:
-    """Apply the rows of a span while they are quiet.
+) -> tuple[int, int]:
+    """Apply the rows of a span up to the first that an agent or the venue has to answer.
 
     The span is its first row, its end row, its end time, and the next row that the book's own rule answers. The timers
-    are the time and the interval of the next equity mark; the start of the next day, or NEVER if a breaker has to be
-    reset then; and the time and the interval of the next questions, or NEVER if no answers are applied.
+    are the time and the interval of the next equity mark, and the start of the next day, or NEVER if a breaker has to
+    be reset then. The scan notes the clock tick of each mark, and ends early when there is no room for another note.
 
-    Returns the index of the first row that was not applied, or the end row; the number of clock ticks noted; and
-    whether a tick that the scan cannot handle is due before that row.
-
-    A row is not quiet if it is observed at the span's end time or later, if an agent has to answer it, or if the venue
-    waits for it. The scan notes a tick that only marks equity, starts a day with that mark, or asks questions that
-    `record` answers. It ends at any other tick, and when there is no room for another note.
+    Returns the index of the first row that was not applied, or the end row, and the number of clock ticks noted.
     """
-    (lo, hi, until, answered), (mark_at, mark_every, day_at, ask_at, ask_every) = span, timers
-    observed_at, lapses = frame.observed_at, record.lapses
-    i, noted, is_due = lo, 0, False
-    lapse_at = earliest(lapses) if ask_at < NEVER else NEVER
+    (lo, hi, until, answered), (mark_at, mark_every, day_at) = span, timers
+    observed_at, i, noted = frame.observed_at, lo, 0
     while i < hi and observed_at[i] < until:
-        tick = min(mark_at, ask_at)  # a day begins at a mark
-        if lapse_at <= tick and lapse_at < observed_at[i]:
-            is_due = True
-            break
-        if tick >= observed_at[i]:
+        if mark_at >= observed_at[i]:
             if i == answered:
                 break
-            before, end = min(tick, lapse_at), min(hi, answered)
-            i, speaks = apply_quiet_rows(frame, state, cash, watch, i, end, until if before >= until else before + 1)
-            if speaks:
+            before = until if mark_at >= until else mark_at + 1
+            i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, answered), before)
+            if needs_answer:
                 break
             continue
         if noted == len(notes.ticks):
             break
-        is_mark, is_ask = mark_at == tick, ask_at == tick
-        next_mark = mark_at + mark_every if is_mark else mark_at
-        if is_ask:
-            quiet_until = min(until, next_mark, lapse_at, ask_at + ask_every)
-            after = apply_answers(ask_at, observed_at[i], quiet_until, asked, record, state)
-            if after < 0:
-                is_due = True
-                break
-            asked, ask_at, lapse_at = after, ask_at + ask_every, earliest(lapses)
-        if day_at == tick:
+        if day_at == mark_at:  # a day begins at a mark
             begin_day(state, cash)
             day_at += NS_PER_DAY
-        mark_at = next_mark
-        note(notes, noted, i, tick, (MARKED if is_mark else 0) | (ASKED if is_ask else 0), asked, state)
-        noted += 1
-    return i, noted, is_due
+        note(notes, noted, i, mark_at, state.rows)
+        mark_at, noted = mark_at + mark_every, noted + 1
+    return i, noted

@@ -15,11 +15,9 @@ import msgspec
 from quorum.agents import features as f
 from quorum.agents.agent import NEVER, Agent, Handler, Moves, State
 from quorum.agents.features import Features
-from quorum.agents.frame import Floats, Frame
 from quorum.agents.outcomes.excursions import Excursions
 from quorum.agents.outcomes.scorecards import TIMEFRAMES, Scorecards, timeframe_index
 from quorum.agents.rules.regime import REGIMES, regime_index
-from quorum.agents.rules.seen import Observation
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -62,11 +60,6 @@ class OutcomesState(State, kw_only=True):
     scorecards: Scorecards = msgspec.field(default_factory=Scorecards)
 
 
-def predicts(event: Event) -> bool:
-    """Return whether an event is a BUY or SELL of a model or of the vote."""
-    return (type(event) is VerdictGiven or type(event) is ConsensusReached) and event.action != "HOLD"
-
-
 class Outcomes(Agent[OutcomesState]):
     """Measures predictions."""
 
@@ -76,7 +69,6 @@ class Outcomes(Agent[OutcomesState]):
         """`features` provides the prices at both ends."""
         super().__init__(book, OutcomesState(open=[]))
         self._features = features
-        self._is_on = True
         self._every = book.analysts.every_min * NS_PER_MIN
         self._bias_ns = book.strategy.bias_ttl_min * NS_PER_MIN
         self._period_ns = book.outcomes.scorecard_days * NS_PER_DAY
@@ -93,25 +85,29 @@ class Outcomes(Agent[OutcomesState]):
 
     def on_opinion(self, event: VerdictGiven | ConsensusReached) -> Iterable[Event]:
         """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a bias."""
-        return self._observe(event, event.instrument) if self._is_on and predicts(event) else ()
+        index = self.index_of.get(event.instrument)
+        if event.action != "HOLD" and index is not None and self._features.state.seen.item(index, f.SEEN_AT):
+            if isinstance(event, ConsensusReached):
+                self._note(event, index, "consensus", self._bias_ns)
+            else:
+                horizon_ns = event.horizon_ms * NS_PER_MS if event.horizon_ms is not None else self._bias_ns
+                self._note(event, index, event.model, horizon_ns)
+        return ()
 
     def on_clock_ticked(self, event: ClockTicked) -> Iterable[Event]:
         """Measure predictions whose horizon has ended. Postpone one if its instrument has not traded since."""
-        return self._observe(event) if event.observed_at >= self.state.due else ()
-
-    def pass_rows(self, frame: Frame, lo: int, hi: int) -> None:
-        """Take note of rows [lo, hi), which have just been applied, and let go of earlier frames."""
-        before = self.excursions.queued
-        if lo < hi and self.excursions.queue(frame, lo, hi):
-            self.excursions.read_to(before)
-
-    def switch_off(self) -> None:
-        """Record no predictions. This is for a host that keeps no outcomes, of a book whose votes do not learn."""
-        self._is_on = self.is_detailed = False
+        if event.observed_at < self.state.due:
+            return ()
+        self.excursions.read()
+        over, scorecards = self._over(event.observed_at), self.state.scorecards
+        emitted: list[Event] = [self._measure(event, prediction) for prediction in over]
+        if over and scorecards.due <= event.observed_at:
+            emitted += [self.derive(draft, event) for draft in scorecards.close(event.observed_at)]
+        return emitted
 
     def snapshot(self) -> bytes:
         """Encode the state, with predictions in the order in which they will be measured."""
-        self.excursions.read_to(self.excursions.queued)
+        self.excursions.read()
         for prediction in self.state.open:
             if prediction.regime:
                 prediction.extremes = self.excursions.range_of(prediction.number)
@@ -132,37 +128,8 @@ class Outcomes(Agent[OutcomesState]):
             else:
                 prediction.regime = prediction.extremes = None
 
-    def _observe(self, event: Event, instrument: str = "") -> Iterable[Event]:
-        rows, seen_at = self._features.state.rows, self._features.state.seen[:, f.SEEN_AT]
-        prices, position = rows[:, f.PRICE], self.excursions.queued
-        index = self.index_of.get(instrument) if self.is_detailed else None
-        regime = 0 if index is None else regime_index(rows, index)
-        return self.record(Observation(event, prices, seen_at, regime, position))
-
-    def record(self, observation: Observation) -> list[Event]:
-        """Apply an observation to the state, and return the outcomes and scorecards that are due."""
-        event = observation.event
-        self.excursions.read_to(observation.position)
-        if type(event) is ClockTicked:
-            over, scorecards = self._over(event.observed_at, observation), self.state.scorecards
-            emitted: list[Event] = [self._measure(event, prediction, observation.prices) for prediction in over]
-            if over and scorecards.due <= event.observed_at:
-                emitted += [self.derive(draft, event) for draft in scorecards.close(event.observed_at)]
-            return emitted
-        if type(event) is ConsensusReached:
-            self._note(event, "consensus", self._bias_ns, observation)
-        elif type(event) is VerdictGiven:
-            horizon_ns = event.horizon_ms * NS_PER_MS if event.horizon_ms is not None else self._bias_ns
-            self._note(event, event.model, horizon_ns, observation)
-        return []
-
-    def _note(
-        self, event: VerdictGiven | ConsensusReached, model: str, horizon_ns: int, observation: Observation
-    ) -> None:
-        state = self.state
-        index = self.index_of.get(event.instrument)
-        if event.action == "HOLD" or index is None or not observation.seen_at.item(index):
-            return
+    def _note(self, event: VerdictGiven | ConsensusReached, index: int, model: str, horizon_ns: int) -> None:
+        state, rows = self.state, self._features.state.rows
         prediction = Prediction(
             until=self._boundary(event.observed_at + min(horizon_ns, MAX_HORIZON_NS)),
             number=state.noted,
@@ -172,22 +139,23 @@ class Outcomes(Agent[OutcomesState]):
             action=event.action,
             confidence=event.confidence,
             made_at=event.observed_at,
-            price=observation.prices.item(index),
+            price=rows.item(index, f.PRICE),
         )
         if self.is_detailed:
-            prediction.regime = REGIMES[observation.regime]
+            prediction.regime = REGIMES[regime_index(rows, index)]
+            self.excursions.read()
             self.excursions.track(prediction.number, index, prediction.made_at, prediction.price, prediction.price)
         heappush(state.open, prediction)
         state.noted += 1
         state.due = state.open[0].until
 
-    def _over(self, now: int, observation: Observation) -> list[Prediction]:
+    def _over(self, now: int) -> list[Prediction]:
         """Remove and return the predictions whose horizon has ended, the oldest first."""
         state = self.state
         over: list[Prediction] = []
         while state.open and state.open[0].until <= now:
             prediction = state.open[0]
-            if observation.seen_at.item(prediction.index) > prediction.made_at:
+            if self._features.state.seen.item(prediction.index, f.SEEN_AT) > prediction.made_at:
                 over.append(heappop(state.open))
             else:
                 prediction.until = self._boundary(now + 1)
@@ -196,9 +164,9 @@ class Outcomes(Agent[OutcomesState]):
         over.sort(key=attrgetter("number"))
         return over
 
-    def _measure(self, cause: ClockTicked, prediction: Prediction, prices: Floats) -> OutcomeMeasured:
+    def _measure(self, cause: ClockTicked, prediction: Prediction) -> OutcomeMeasured:
         key = self.book.instruments[prediction.index].id
-        now = prices.item(prediction.index)
+        now = self._features.state.rows.item(prediction.index, f.PRICE)
         horizon_ms = (cause.observed_at - prediction.made_at) // NS_PER_MS
         best, worst = self._excursion(prediction, now) if prediction.regime else (None, None)
         draft = OutcomeMeasured(

@@ -8,10 +8,8 @@ Rows are queued, and read only when a prediction is made or measured. The scan o
 
 from __future__ import annotations
 
-from collections import deque
 from math import inf
 
-import msgspec
 import numpy as np
 
 from quorum.agents.frame import BAR, TRADE, Floats, Frame, Ints
@@ -60,27 +58,14 @@ def read_rows(
             widen(ranges, n, shared[made[n, 0], 0], shared[made[n, 0], 1])
 
 
-class _Span(msgspec.Struct):
-    """Consecutive rows of a frame."""
-
-    frame: Frame
-    offset: int
-    """Position of the frame's first row."""
-    end: int
-    """Position after the span's last row."""
-
-
 class Excursions:
-    """Price ranges by prediction number, and the rows that they do not include yet.
-
-    A position is a number of rows queued. Positions start again after a restore, and are no part of the state.
-    """
+    """Price ranges by prediction number, and the rows that they do not include yet."""
 
     def __init__(self, instruments: int) -> None:
         """Start without predictions."""
-        self.queued = self.read = 0
-        """Positions up to which rows have been queued and read."""
-        self._spans: deque[_Span] = deque()
+        self._frame: Frame | None = None
+        self._lo = self._hi = 0
+        """The unread rows of the frame."""
         self._slots: dict[int, int] = {}
         self._free = [0]
         self._made = np.full((1, 2), FREE, np.int64)
@@ -109,24 +94,17 @@ class Excursions:
         self._made[n, 0] = FREE
         self._free.append(n)
 
-    def queue(self, frame: Frame, lo: int, hi: int) -> bool:
-        """Queue rows [lo, hi). Return whether they begin a new span."""
-        offset, spans = self.queued - lo, self._spans
-        self.queued = offset + hi
-        if spans and spans[-1].frame is frame and spans[-1].offset == offset:
-            spans[-1].end = self.queued
-            return False
-        spans.append(_Span(frame, offset, self.queued))
-        return True
+    def queue(self, frame: Frame, lo: int, hi: int) -> None:
+        """Queue rows [lo, hi), which have just been applied. Only one frame is kept."""
+        if frame is not self._frame or lo != self._hi:
+            self.read()
+            self._frame, self._lo = frame, lo
+        self._hi = hi
 
-    def read_to(self, position: int) -> None:
-        """Widen the ranges by the unread rows before a position."""
-        while self.read < position:
-            span = self._spans[0]
-            frame, end = span.frame, min(span.end, position)
-            if self._slots and self.read < end:
-                columns = frame.kind, frame.instrument, frame.occurred_at, frame.values
-                read_rows(*columns, self.read - span.offset, end - span.offset, self._made, self._ranges, self._shared)
-            self.read = end
-            if end == span.end and len(self._spans) > 1:
-                self._spans.popleft()
+    def read(self) -> None:
+        """Widen the ranges by the unread rows."""
+        frame = self._frame
+        if frame is not None and self._slots and self._lo < self._hi:
+            columns = frame.kind, frame.instrument, frame.occurred_at, frame.values
+            read_rows(*columns, self._lo, self._hi, self._made, self._ranges, self._shared)
+        self._lo = self._hi

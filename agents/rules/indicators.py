@@ -23,7 +23,6 @@ from quorum.agents.rules.records import (
     Forming,
     Row,
     Settings,
-    Shown,
     row_of,
     settings_of,
     store_row,
@@ -172,26 +171,12 @@ def drawdown(c: Closed) -> float:
     return c.close / c.peak - 1.0 if c.peak > 0.0 else 0.0
 
 
-@inlined
-def shown_now(row: Row, before: float) -> Shown:
-    """Return the numbers that a question shows. `before` is the price at the last question, 0 if there was none."""
-    c = row.closed
-    since = row.price / before - 1.0 if before > 0.0 else 0.0
-    return Shown(row.price, since, c.ema_fast, c.ema_slow, rsi(c), c.atr, volatility(c), drawdown(c), c.bars)
-
-
 @kernel
 def shown(rows: Floats, k: int, before: float) -> tuple[float, float, float, float, float, float, float, float, float]:
-    """Return the numbers that a question about the `k`-th instrument shows, in the order of Shown."""
-    s = shown_now(row_of(rows, k), before)  # a Shown would take three times as long to return
-    return (
-        s.close,
-        s.return_since_ask,
-        s.ema_fast,
-        s.ema_slow,
-        s.rsi,
-        s.atr,
-        s.volatility,
-        s.drawdown,
-        s.bars,
-    )
+    """Return the numbers that a question about the `k`-th instrument shows, in the order of `PricePart`.
+
+    `before` is the price at the last question, 0 if there was none.
+    """
+    row = row_of(rows, k)
+    c, since = row.closed, row.price / before - 1.0 if before > 0.0 else 0.0
+    return row.price, since, c.ema_fast, c.ema_slow, rsi(c), c.atr, volatility(c), drawdown(c), c.bars

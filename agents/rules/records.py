@@ -121,20 +121,6 @@ class Signal(NamedTuple):
     """1 while an operator trades the instrument by hand."""
 
 
-class Shown(NamedTuple):
-    """Numbers that a question about an instrument shows, in the order of `PricePart`."""
-
-    close: float
-    return_since_ask: float
-    ema_fast: float
-    ema_slow: float
-    rsi: float
-    atr: float
-    volatility: float
-    drawdown: float
-    bars: float
-
-
 class Terms(NamedTuple):
     """What an instrument's rows are checked against. It does not change until an agent answers."""
 

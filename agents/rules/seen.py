@@ -8,7 +8,6 @@ from typing import Protocol
 
 import msgspec
 
-from quorum.agents.frame import Floats, Ints
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import Booking
 from quorum.schemas.topics import identity
@@ -19,21 +18,8 @@ MAX_FILLS = 2048
 """Minimum number of fills that are remembered. The maximum is twice as many."""
 
 
-class Observation(msgspec.Struct, frozen=True, gc=False):
-    """A journal entry or a vote, with the state of the market at that time, by instrument."""
-
-    event: Event
-    prices: Floats
-    seen_at: Ints
-    """Time at which each instrument's last market event was observed."""
-    regime: int
-    """Regime of the event's instrument, as an index into REGIMES. It is only read for detailed predictions."""
-    position: int
-    """Number of rows of market data before the event, as `Excursions` counts them."""
-
-
 class SkippedSpan(Protocol):
-    """Clock ticks, and the answers to their questions, which a scan applied without emitting events."""
+    """Clock ticks that a scan applied without emitting events."""
 
     @property
     def entries(self) -> int:

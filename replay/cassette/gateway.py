@@ -8,7 +8,7 @@ are never called here: `replay.cassette.ask` asks them beforehand.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from decimal import Decimal
 from pathlib import Path
 from typing import Literal
@@ -103,25 +103,6 @@ class ReplayGateway:
             count.calls, count.cost_usd = calls, self._asked.cost_usd.get(model, NOTHING)
         return dict(sorted(self._coverage.items()))
 
-    def count(self, verdicts: Iterable[Sourced]) -> None:
-        """Add verdicts that the replay has used to the coverage."""
-        for verdict, source in verdicts:
-            count = self._count(verdict.model)
-            count.requests += 1
-            if type(verdict) is VerdictFailed:
-                count.failed[verdict.reason] = count.failed.get(verdict.reason, 0) + 1
-                count.first_failure = count.first_failure or verdict.detail
-            elif verdict.latency_ms > 1_000 * self._book.analysts.deadline_s:
-                count.late += 1
-            if source == "asked":
-                count.asked += 1
-            elif source == "recorded":
-                count.recorded += 1
-                count.recorded_cost_usd += verdict.cost_usd
-            else:
-                count.unanswered += 1
-                count.over_budget += type(verdict) is VerdictFailed and verdict.reason == "over_budget"
-
     def _count(self, model: str) -> Coverage:
         count = self._coverage.get(model)
         if count is None:
@@ -134,16 +115,25 @@ class ReplayGateway:
         Without a recorded answer, raises QuorumError if the book sets `on_unrecorded: fail`, NotRecordedError if it
         sets `ask` and the model is an outside one, and BookError if the book does not define the model.
         """
-        try:
-            sourced = self.peek(request)
-        except QuorumError:  # an audit goes on with the run's own verdict, so the request counts
-            self._count(request.model).requests += 1
-            raise
-        self.count((sourced,))
-        return sourced[0]
+        count = self._count(request.model)
+        count.requests += 1  # even if this raises, because an audit goes on with the run's own verdict
+        verdict, source = self._find(request)
+        if type(verdict) is VerdictFailed:
+            count.failed[verdict.reason] = count.failed.get(verdict.reason, 0) + 1
+            count.first_failure = count.first_failure or verdict.detail
+        elif verdict.latency_ms > 1_000 * self._book.analysts.deadline_s:
+            count.late += 1
+        if source == "asked":
+            count.asked += 1
+        elif source == "recorded":
+            count.recorded += 1
+            count.recorded_cost_usd += verdict.cost_usd
+        else:
+            count.unanswered += 1
+            count.over_budget += type(verdict) is VerdictFailed and verdict.reason == "over_budget"
+        return verdict
 
-    def peek(self, request: VerdictRequested) -> Sourced:
-        """Return what `answer` would, and its source, without counting it."""
+    def _find(self, request: VerdictRequested) -> Sourced:
         parameters = self._parameters.get(request.model, "")
         found = self._recorded.find(request, parameters) or self._asked.recorded.find(request, parameters)
         if found is None:

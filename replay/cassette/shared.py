@@ -1,21 +1,18 @@
-"""What the runs of a sweep share in one process: verdicts, and batches of questions that a scan can apply.
+"""The verdicts that the runs of a sweep share in one process.
 
 A question contains nothing about the portfolio, so runs that differ only in how they trade ask the same ones. The first
-of them asks, and the others apply its batches.
+of them asks, and the others reuse its verdicts.
 """
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 
 from quorum.agents.analysts import instruction_of
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.files import Place
-from quorum.replay.cassette.ahead import AskAhead, ask_ahead
-from quorum.replay.cassette.apply import Batch
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.replay.cassette.voters import check_voters
@@ -42,20 +39,6 @@ class SharedGateway:
         return answer
 
 
-class _Kept(NamedTuple):
-    """What the runs that ask the same questions share."""
-
-    verdicts: dict[tuple[str, str], Verdict]
-    """Answers to the requests that were made one at a time."""
-    batches: dict[bytes, dict[int, Batch]]
-    """By the settings that decide the votes, the most recently used last."""
-
-    @property
-    def size(self) -> int:
-        """Number of verdicts."""
-        return len(self.verdicts) + sum(len(one.sourced) for each in self.batches.values() for one in each.values())
-
-
 class SharedAnswers:
     """The sources of answers for the runs of one process."""
 
@@ -63,21 +46,16 @@ class SharedAnswers:
         """Read the verdicts of a run and of a cassette."""
         self._run, self._asked = run, None if cassette is None else load_asked(cassette)
         self._recorded = RecordedVerdicts.load(run) if run else RecordedVerdicts()
-        self._kept: dict[bytes, _Kept] = {}
+        self._kept: dict[bytes, dict[tuple[str, str], Verdict]] = {}
         """By the settings that decide the questions, the most recently used last."""
 
-    def for_run(self, book: Book) -> tuple[SharedGateway, AskAhead | None]:
-        """Return the two sources of a run's answers. Raises BookError, see `check_voters`."""
+    def for_run(self, book: Book) -> SharedGateway:
+        """Return the gateway of a run. Raises BookError, see `check_voters`."""
         check_voters(self._run, book)
         asking = book.name, book.models, book.on_unrecorded, book.features, book.analysts, instruction_of(book)
-        counting = msgspec.json.encode((book.consensus, book.strategy.override_confidence))
         key = msgspec.json.encode(asking)
-        kept = self._kept.pop(key, None) or _Kept({}, {})
-        batches = kept.batches.pop(counting, {})
-        spare = _Kept({}, kept.batches)
-        while spare.size + sum(each.size for each in self._kept.values()) > MAX_KEPT_VERDICTS:
-            oldest = self._kept or kept.batches
-            del oldest[next(iter(oldest))]
-        self._kept[key], kept.batches[counting] = kept, batches
-        gateway = ReplayGateway(book, self._recorded, offline_voters(book), self._asked)
-        return SharedGateway(gateway, kept.verdicts), ask_ahead(book, gateway, shared=batches)
+        kept = self._kept.pop(key, {})
+        while sum(map(len, self._kept.values())) > MAX_KEPT_VERDICTS:
+            del self._kept[next(iter(self._kept))]
+        self._kept[key] = kept
+        return SharedGateway(ReplayGateway(book, self._recorded, offline_voters(book), self._asked), kept)

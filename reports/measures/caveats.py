@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from quorum.agents.analysts import skips_questions
 from quorum.agents.own_rule import HOW_TO_AMEND
 from quorum.replay import formats
 from quorum.reports.measures.decisions import QuestionRecord
@@ -47,7 +46,7 @@ def of_trading(
 def of_intervals(book: Book) -> Iterator[str]:
     """Yield a warning if scheduled questions are skipped, or if some midnights have no mark of equity."""
     every_min, deadline_s = book.analysts.every_min, book.analysts.deadline_s
-    if book.asked and skips_questions(book):
+    if book.asked and deadline_s > 60 * every_min:
         yield (
             f"analysts.deadline_s {deadline_s} is longer than every_min, and a question waits for the last one's"
             f" deadline, so models are asked only every {-(-deadline_s // (60 * every_min)) * every_min} minutes;"

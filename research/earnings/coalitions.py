@@ -70,7 +70,7 @@ class Coalitions:
         """Replay the book with these voters silenced. Raises StoppedError if an agent fails."""
         book, log = self._book, _Log()
         desk, gateway = Desk(book, REPLAY), _Silencer(self._gateway, book, silent)
-        engine = Engine(desk, SimulatedExchange(book), gateway, log, None, predictor_of(book))
+        engine = Engine(desk, SimulatedExchange(book), gateway, log, predictor_of(book))
         with gc_paused():
             deque(engine.run(self._frames, self._inputs), maxlen=0)
         start, end = (int(self._frames[i].observed_at[i]) if self._frames else engine.now for i in (0, -1))

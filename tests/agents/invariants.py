@@ -241,7 +241,7 @@ class Witness:
             listings = desk.orders.listings[index]
             assert heading == sum(map(self._heading, listings if index == listings[0] else [index]))
         assert desk.due == min(agent.state.due for agent in desk.agents)
-        quiet = (
+        scanned = (
             (desk.portfolio, desk.breakers) if desk.breakers.day_at == desk.breakers.state.due else (desk.portfolio,)
         )
-        assert desk.loud_due == min(agent.state.due for agent in desk.agents if agent not in quiet)
+        assert desk.dispatch_due == min(agent.state.due for agent in desk.agents if agent not in scanned)

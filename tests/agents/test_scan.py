@@ -69,7 +69,8 @@ class Host:
     def record_marks(self, lo: int, stop: int) -> None:
         """Journal the marks noted by a scan of rows [lo, stop)."""
         marks = self.desk.notes
-        if span := self.desk.mark([self.seq + row - lo + i for i, row in enumerate(marks.rows, 1)]):
+        if marks.rows:
+            span = self.desk.mark([self.seq + row - lo + i for i, row in enumerate(marks.rows, 1)])
             assert list(span.equities()) == [mark.equity for _, mark in span.events()]
             self.journal += [(tick.seq, encode(event)) for tick, mark in span.events() for event in (tick, mark)]
         self.seq += stop - lo + len(marks.rows)
@@ -91,11 +92,11 @@ def run_with_scans(book: Book, frame: Frame, random: Random) -> Host:
     desk, times = host.desk, frame.observed_at
     lo, n = 0, len(frame)
     while lo < n:
-        if desk.loud_due < times[lo]:
+        if desk.dispatch_due < times[lo]:
             host.apply(host.clock(desk.due))
             continue
         hi = min(n, lo + random.choice([1, 5, 50, 1000]))
-        until = desk.loud_due + 1 if desk.loud_due < NEVER else NEVER
+        until = desk.dispatch_due + 1 if desk.dispatch_due < NEVER else NEVER
         stop = desk.scan_and_note(frame, lo, hi, until, no_venue(book))
         host.record_marks(lo, stop)
         if stop < hi and times[stop] < until and len(desk.notes.rows) < MAX_NOTES:
@@ -118,7 +119,7 @@ def test_a_scan_notes_the_same_marks_as_tick_by_tick_processing(script: Script, 
     other = run_with_scans(script.book, script.market.frame(), Random(seed))
     assert one.journal == other.journal
     assert one.desk.snapshot() == other.desk.snapshot()
-    assert (one.desk.due, one.desk.loud_due, one.seq) == (other.desk.due, other.desk.loud_due, other.seq)
+    assert (one.desk.due, one.desk.dispatch_due, one.seq) == (other.desk.due, other.desk.dispatch_due, other.seq)
 
 
 @pytest.mark.slow
@@ -130,11 +131,11 @@ def test_ticks_before_any_agent_is_due_only_mark_equity_or_start_a_day(script: S
     desk = host.desk
     for row, now in enumerate(host.frame.observed_at.tolist()):
         while desk.due < now:
-            loud, due, day = desk.loud_due, desk.due, desk.breakers.day_at
+            dispatched, due, day = desk.dispatch_due, desk.due, desk.breakers.day_at
             before = {agent.name: agent.snapshot() for agent in desk.agents}
             length = len(host.journal)
             host.apply(host.clock(due))
-            if due < loud:
+            if due < dispatched:
                 answers = [decode(line) for _, line in host.journal[length + 1 :]]
                 assert [type(answer) for answer in answers] == [EquityMarked]
                 changed = [agent.name for agent in desk.agents if agent.snapshot() != before[agent.name]]

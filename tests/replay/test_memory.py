@@ -15,9 +15,7 @@ from quorum.cli.backtest.why_text import order_lines
 from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ask
-from quorum.replay.cassette.ahead import ask_ahead
-from quorum.replay.cassette.gateway import ReplayGateway, failed
-from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.cassette.gateway import failed
 from quorum.replay.rundir import RunDir
 from quorum.replay.sweep import Setting, Sources, ask_models, sweep
 from quorum.reports.explain.evidence import explain
@@ -76,12 +74,6 @@ def test_each_question_is_paid_for_once_even_after_an_interrupt(stub: StubModel,
     assert "similar situations" not in render(asked[0]).user
     assert any("similar situations" in render(each).user for each in asked)
     audit(tmp_path / "first")
-
-
-def test_questions_that_show_trades_are_not_asked_ahead(stub: StubModel) -> None:
-    shown, plain = book(stub, rag=SHOWN), book(stub, rag=RagSettings())
-    assert ask_ahead(shown, ReplayGateway(shown, RecordedVerdicts(), {})) is None
-    assert ask_ahead(plain, ReplayGateway(plain, RecordedVerdicts(), {})) is not None
 
 
 @pytest.mark.slow

@@ -5,15 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
 from quorum.connectors.query.database import run_database
-from quorum.replay.cassette.ahead import ask_ahead
-from quorum.replay.cassette.gateway import ReplayGateway
-from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import MemoryLog
 from quorum.replay.rundir import RunDir
 from quorum.reports.measures.scorecard import scorecard
@@ -21,8 +14,8 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from tests.replay.excursions import naive_excursion
-from tests.replay.folding import compare, compare_full_logs, lines_of, record
 from tests.replay.market import IDS, START, engine_of
+from tests.replay.recording import record, replayed
 from tests.replay.test_questions import asking, quiet
 
 BOOK = asking(
@@ -76,24 +69,6 @@ def test_frames_of_one_row_give_the_same_outcomes(run: Path) -> None:
 
 
 @pytest.mark.slow
-def test_no_decision_depends_on_whether_outcomes_are_measured(run: Path) -> None:
-    measured = MemoryLog()
-    list(engine_of(BOOK, measured).run(MARKET.frames()))
-    result = compare(BOOK, run, MARKET, batch_rows=97, resume=4)
-    assert result.applied > 50
-    assert lines_of(result.lines, "OrderRequested") == lines_of(measured.lines["orders"], "OrderRequested") != []
-
-
-@pytest.mark.slow
-def test_recorded_answers_lead_to_the_same_outcomes_in_a_full_log(run: Path) -> None:
-    assert compare_full_logs(replace(BOOK, name="other"), run, MARKET, batch_rows=97, resume=4) > 50
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("are_logged", [False, True])
-def test_batches_keep_few_rows_for_outcomes(run: Path, are_logged: bool) -> None:
-    gateway, desk = ReplayGateway(BOOK, RecordedVerdicts.load(run), {}), Desk(BOOK)
-    ahead = ask_ahead(BOOK, gateway, are_logged=are_logged)
-    for _ in Engine(desk, SimulatedExchange(BOOK), gateway, MemoryLog(), ahead).run(MARKET.frames(7)):
-        assert desk.outcomes.excursions.queued - desk.outcomes.excursions.read <= 7
-    assert bool(desk.outcomes.state.noted) == are_logged
+def test_recorded_answers_lead_to_the_same_outcomes_across_a_checkpoint(run: Path) -> None:
+    lines = replayed(BOOK, run, MARKET, rows=97, resume=4).lines["portfolio"]
+    assert lines == (run / "log/portfolio.jsonl").read_bytes().splitlines()

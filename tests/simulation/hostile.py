@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.agents.pipeline import Desk
-from quorum.replay.cassette.ahead import AskAhead
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Gateway
@@ -490,10 +489,10 @@ def run(scenario: Scenario) -> Run:
     return Run(scenario, list(merged(logged(scenario, RandomModels(scenario.seed)), scenario.frame)))
 
 
-def logged(scenario: Scenario, gateway: Gateway, ahead: AskAhead | None = None) -> list[Event]:
+def logged(scenario: Scenario, gateway: Gateway) -> list[Event]:
     """Replay a scenario, and return the events in the order in which they were logged."""
     observer, book = Observer(scenario.seed), scenario.book
-    engine = observer.engine = Engine(Desk(book, REPLAY), SimulatedExchange(book), gateway, observer, ahead)
+    engine = observer.engine = Engine(Desk(book, REPLAY), SimulatedExchange(book), gateway, observer)
     for number, backlog in enumerate(scenario.backlogs):  # entries of the sequencer itself, which no archive contains
         heappush(engine._pending, (backlog.observed_at, 0, -number, backlog))
     for _ in engine.run([scenario.frame], scenario.commands):

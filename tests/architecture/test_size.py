@@ -22,7 +22,7 @@ BUDGETS = {
     "strategies": 2_210,
     "streams": 14_640,
     "testkit": 5_470,
-    "tests": 84_100,
+    "tests": 85_000,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

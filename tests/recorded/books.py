@@ -281,7 +281,7 @@ def _lessons(case: Case, random: Random) -> None:
         "venue": {"latency_ms": 0},
     }
     case.scenario = Scenario(case.scenario.seed, parse_book(book), hostile.frame_of(rows, (name,)), [])
-    case.options += ["daily", "no-voters"]
+    case.options = ["daily", "no-voters"]
     for _ in range(3):
         case.command(ReviewRequested, random.random())
 
@@ -328,7 +328,7 @@ OPTIONS: tuple[Option, ...] = (
     ("rollout", 0.05, _rollout, ("lessons",)),
     ("style", 0.35, _style, ("lessons",)),
     ("futures", 0.12, _futures, ("lessons",)),
-    ("routing", 0.14, _simulated(hostile.with_routing), ("futures",)),
+    ("routing", 0.14, _simulated(hostile.with_routing), ("futures", "lessons")),
     ("perpetuals", 0.12, _perpetuals, ("futures",)),
     ("manual", 0.3, _simulated(hostile.with_manual_trades), ("routing",)),
     ("rule", 0.25, _own_rule, ("lessons",)),
@@ -345,7 +345,7 @@ OPTIONS: tuple[Option, ...] = (
     ("history", 0.1, _history, ()),
     ("signatures", 0.05, _signatures, ()),
     ("write-offs", 0.05, _write_offs, ()),
-    ("faulty-venue", 0.25, _faulty_venue, ()),
+    ("faulty-venue", 0.25, _faulty_venue, ("lessons",)),
     ("changes", 0.25, _changes, ("daily",)),
     ("restarts", 0.6, _restarts, ()),
 )

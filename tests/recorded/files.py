@@ -8,8 +8,8 @@ from quorum.schemas.book.code import Code
 from tests.simulation import edits, hostile
 from tests.strategies.rules import EVERYTHING, rule_file
 
-ALTERNATING = rule_file("return (LONG, SHORT, SHORT, LONG, FLAT)[int(bar.time / 60) % 7 % 5]")
-"""Changes its side on most bars."""
+ALTERNATING = rule_file("return (LONG, FLAT, LONG, SHORT, FLAT)[int(bar.time / 86_400) % 5]")
+"""Changes its side on most days."""
 RULES = (
     *edits.RULES,
     Code.of("mine.py", EVERYTHING.source.replace('.of("ETH")', '.of("A/USD@x")')),

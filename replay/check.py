@@ -18,14 +18,10 @@ from msgspec.structs import replace
 from quorum.agents.frame import BAR, QUOTE, Floats, Frame
 from quorum.agents.own_risk.define import Check
 from quorum.agents.own_rule import HOW_TO_AMEND, NOT_AMENDED, graph_of, side_of
-from quorum.agents.pipeline import Desk
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph
-from quorum.replay.cassette.gateway import ReplayGateway
-from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.collector import gc_paused
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.formats import moment
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import AnalystSettings, Book, ConsensusSettings
@@ -162,13 +158,12 @@ class _Trial:
     def replayed(self, frames: Iterable[Frame], predictor: BatchPredictor | None = None) -> list[Event]:
         """Return the derived events. The desk is restored from its snapshot after every frame."""
         book, self._events = self._book, []
-        desk = Desk(book, Runtime(_with_bounded_checks, self._measured))
-        gateway = ReplayGateway(book, RecordedVerdicts(), {})
-        engine = Engine(desk, SimulatedExchange(book), gateway, self, predictor=predictor)
+        runtime = Runtime(_with_bounded_checks, self._measured)
+        run = Backtest(book, Data(frames, self._texts), sink=self, runtime=runtime, predictor=lambda _: predictor)
         try:
             with gc_paused():
-                for _ in engine.run(frames, self._texts):
-                    desk.restore(desk.snapshot())
+                for _ in run:
+                    run.desk.restore(run.desk.snapshot())
         except StoppedError as error:
             raise _failure(error.reason) from None
         return self._events

@@ -20,15 +20,14 @@ import numpy as np
 
 from quorum import jit
 from quorum.agents.frame import BAR, TRADE, Frame
-from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.sources import Archive, archived_inputs, open_archive
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.voters import check_voters
 from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.log import DecisionLog, NoLog, open_log
 from quorum.replay.pace import WallPacer
 from quorum.replay.rundir import BOOK, LOG, Prices, new_run
@@ -50,7 +49,6 @@ from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import failure_of
 from quorum.strategies.model import predictor_of
-from quorum.strategies.runtime import REPLAY
 
 
 class Run:
@@ -125,13 +123,18 @@ class Run:
 
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
         began = self._clock_s()
-        settings, source, predictor = self.settings, self._source, predictor_of(self.book)
+        settings, source, predictor = (
+            self.settings,
+            self._source,
+            predictor_of(self.book),
+        )  # may fail, so before writing
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
         watch, prices = TradingWatch(), PriceSampler(self.book)
         log = open_log(out, settings.log, watch.apply)
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
-        engine = self.engine = Engine(Desk(self.book, REPLAY), SimulatedExchange(self.book), gateway, log, predictor)
+        data = Data(self._frames(), archived_inputs(source))
+        engine = self.engine = Backtest(self.book, data, gateway, sink=log, predictor=lambda _: predictor)
         engine.stop = self._stopped.is_set()
 
         def show() -> None:
@@ -139,16 +142,14 @@ class Run:
 
         if settings.speed is not None:
             engine.pacer = WallPacer(settings.speed, show)
-        inputs = archived_inputs(source)
         try:
-            for frame in engine.run(self._frames(), inputs):
+            for frame in engine:
                 prices.process(frame, engine.rows)
                 show()
         except StoppedError as error:
             log.derived(failure_of(self.book.name, error, engine.now))
             raise
         finally:
-            inputs.close()
             log_sha256 = log.close()
         if isinstance(log, NoLog):
             summary = self._unlogged(engine, gateway, log, watch, prices.prices(), self._timing(engine, began))

@@ -21,16 +21,14 @@ from quorum import jit
 from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Frame
 from quorum.agents.memory.trip import OpenTrade
-from quorum.agents.pipeline import Desk
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.past import Past
 from quorum.replay.archive.sources import archived_inputs, open_archive
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.collector import gc_paused
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.pool import DIED, run_in_order
 from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
@@ -52,8 +50,6 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.strategies.model import predictor_of
-from quorum.strategies.runtime import REPLAY
 
 MAX_SETTINGS = 100_000
 MEASURING = ("mark_every_min", "periods_per_year")
@@ -229,21 +225,17 @@ class SharedData:
             return self._outcome(book, setting)
 
     def _outcome(self, book: Book, setting: Setting) -> Outcome:
-        desk, log = Desk(book, REPLAY), SweepLog()
+        data, log = Data(self._frames, self._inputs, self._past), SweepLog()
         try:
-            gateway = self._answers.for_run(book)
-            predictor = predictor_of(book)
-            warmed = self._past.warm(desk, predictor) if self._past else None
-            engine = Engine(desk, SimulatedExchange(book), gateway, log, predictor)
-            engine.on_marks = log.accounts.append
-            for _ in engine.run(self._frames, self._inputs):
-                pass
+            run = Backtest(book, data, self._answers.for_run(book), sink=log)
+            run.on_marks = log.accounts.append
+            run.complete()
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
-        closes = dict(zip(desk.features.instruments, desk.portfolio.prices.tolist(), strict=True))
+        closes = dict(zip(run.desk.features.instruments, run.desk.portfolio.prices.tolist(), strict=True))
         outcome = log.outcome(setting, book, self._priced, closes, self._prices(book))
         caveats = unmodeled(book, log.watch, self._prices(book), self._noted) | of_fallback(book)
-        return msgspec.structs.replace(outcome, warmed=warmed, unmodeled=caveats)
+        return msgspec.structs.replace(outcome, warmed=run.warmed, unmodeled=caveats)
 
     def _prices(self, book: Book) -> Prices:
         """Return the prices at a book's marks."""

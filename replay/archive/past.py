@@ -19,6 +19,7 @@ from quorum.agents.series.warmup import advance, bars_until_warm, is_warm, witho
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.history import SETTLED, bars_in
 from quorum.replay.archive.sources import Archive, NoMarketDataError, open_archive
+from quorum.replay.ports import Predictor
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -36,7 +37,7 @@ class Past:
         self._first = whole.span[0] if whole else self._end
         self._found: dict[tuple[int, int], tuple[Archive | None, list[Floats]]] = {}
 
-    def warm(self, desk: Desk, predictor: BatchPredictor | None) -> bool:
+    def warm(self, desk: Desk, predictor: Predictor | None) -> bool:
         """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
         book, features, periods = desk.book, desk.features, desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
@@ -54,7 +55,7 @@ class Past:
                 raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
             desk.rule.ahead.restart(values, forming)
             is_enough &= is_warm(graph, values)
-        if predictor:
+        if isinstance(predictor, BatchPredictor):
             for frame in self._frames(predictor.features.graph):
                 predictor.features.advance(frame)
             is_enough &= is_warm(predictor.features.graph, predictor.features.values)

@@ -12,21 +12,22 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
+from quorum.agents.series.evaluate import Runtime
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.audit.figures import Stated, check_figures
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError
 from quorum.replay.audit.predictions import JournaledPredictions, trusted_predictions
 from quorum.replay.audit.verdicts import AuditGateway
-from quorum.replay.engine import ARCHIVED, Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.backtest import Backtest, Data
+from quorum.replay.engine import ARCHIVED
 from quorum.replay.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.replay.replayed import Replayed
 from quorum.replay.run import run_facts
 from quorum.replay.rundir import EARNINGS, RunDir
 from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, StoppedError
@@ -51,7 +52,8 @@ class Repeated:
     def __init__(
         self,
         run: RunDir,
-        desk: Desk,
+        book: Book,
+        runtime: Runtime,
         replayed: Replayed | None,
         archive: Place,
         counts: dict[str, int],
@@ -59,14 +61,18 @@ class Repeated:
     ) -> None:
         """Open the inputs of the run. `counts` are the journal's entries by type."""
         self._run, self._replayed, self._counts = run, replayed, counts
-        book = desk.book
         span = (None, None) if replayed is None else (replayed.start_ns, replayed.end_ns)
         self._source = open_archive(archive, book, *span)
         self._stated = Stated.read(run.root)
         self._log = CheckedLog(run.root / "log", opened, FileLog.topics, may_end_early=self._stated is None)
         self._gateway = AuditGateway(run, book, replayed, archive)
         predictor = JournaledPredictions(run) if model_of(book) else None
-        self._engine = Engine(desk, SimulatedExchange(book), self._gateway, self._log, predictor=predictor)
+        self._texts = opened.enter_context(closing(archived_inputs(self._source)))
+        inputs = self._texts if self._stated is None else islice(self._texts, self._count(*ARCHIVED))
+        data = Data(self._frames(), inputs)
+        self._engine = Backtest(
+            book, data, self._gateway, sink=self._log, runtime=runtime, predictor=lambda _: predictor
+        )
         self._prices = PriceSampler(book)
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
@@ -81,8 +87,7 @@ class Repeated:
         ended_early = False
         try:
             try:
-                with closing(archived_inputs(self._source)) as texts:
-                    self._repeat(texts)
+                self._repeat()
             except QuorumError:
                 self._log.settle()  # events rebuilt before the error may already differ
                 raise
@@ -103,12 +108,11 @@ class Repeated:
         made = () if self._stated is None else self._check_figures(self._stated, log_sha256)
         return self._found(made, ended_early=ended_early)
 
-    def _repeat(self, texts: Iterator[Event]) -> None:
+    def _repeat(self) -> None:
         engine = self._engine
-        inputs = texts if self._stated is None else islice(texts, self._count(*ARCHIVED))
         engine.stop = self._was_stopped and not self._rows
         end = 0
-        for frame in engine.run(self._frames(), inputs):
+        for frame in engine:
             self._prices.process(frame, engine.rows)
             end = engine.desk.portfolio.state.due
             if self._was_stopped and engine.rows == self._rows:
@@ -116,7 +120,7 @@ class Repeated:
                 engine.stop = True
         self._log.settle()
         if self._stated is not None and not self._was_stopped:
-            self._left_out |= any(text.observed_at <= end for text in islice(texts, 1))
+            self._left_out |= any(text.observed_at <= end for text in islice(self._texts, 1))
 
     def _frames(self) -> Iterator[Frame]:
         """Yield the archive's frames up to the last row that the run read. The archive may have grown since."""

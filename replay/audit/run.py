@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from quorum.agents.pipeline import Desk
 from quorum.connectors.files.code import read_code
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.archive.files import Place
@@ -55,7 +54,7 @@ def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()
     with ExitStack() as opened:
         if place is None or is_live:
             return audit_live(run_dir, book, runtime, opened)
-        return Repeated(run, Desk(book, runtime), replayed, place, counts, opened).audited()
+        return Repeated(run, book, runtime, replayed, place, counts, opened).audited()
 
 
 def _book(run: RunDir) -> Book:

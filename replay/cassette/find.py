@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable
-from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
@@ -17,7 +16,6 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
 from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.prices import price_of, worst_cost, worst_tokens
@@ -26,19 +24,15 @@ from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.archive.files import Place
 from quorum.replay.archive.past import Past
-from quorum.replay.archive.sources import archived_inputs, open_archive
+from quorum.replay.archive.sources import open_archive
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.ask import ModelClients, Recording, interrupted, recorded_run
 from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import NoLog
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
-from quorum.strategies.model import predictor_of
-from quorum.strategies.runtime import REPLAY
 
 BYTES_A_TOKEN = 4
 """Rough average for English prose and JSON."""
@@ -101,14 +95,11 @@ def missing(
     source = open_archive(span.archive, wants, span.start_ns, span.end_ns)
     gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
     collector = Collector(gateway, book.analysts.screen, ask)
-    desk, predictor = Desk(wants, REPLAY), predictor_of(wants)
-    if span.warm_from_ns is not None:
-        Past(span.archive, wants, span.warm_from_ns, span.start_ns).warm(desk, predictor)
-    engine = Engine(desk, SimulatedExchange(wants), collector, NoLog(), predictor=predictor)
-    with closing(archived_inputs(source)) as inputs:
-        for _ in engine.run(source.frames(), inputs):
-            on_progress(Progress(*source.span, engine.now, engine.seq))
-            engine.stop = stopping.is_set()
+    past = None if span.warm_from_ns is None else Past(span.archive, wants, span.warm_from_ns, span.start_ns)
+    run = Backtest(wants, Data.streamed(source, past), collector)
+    for _ in run:
+        on_progress(Progress(*source.span, run.now, run.seq))
+        run.stop = stopping.is_set()
     asked.coverage = gateway.coverage
     return list(collector.missing.values())
 

@@ -38,9 +38,9 @@ REMEMBERED_ORDERS = 10_000
 class SimulatedExchange(Trading):
     """A simulated venue for one book.
 
-    The host passes every market row once, in order: quiet rows to `absorb`, the others to `on_row`. It calls `submit`
-    and `cancel` when their event is observed, and `on_time(due)` before the first row observed at or after `due`. A
-    returned event may have a later `observed_at` than the call; the host holds it back until then.
+    The host passes every market row once, in order: to `on_row` if it may affect an order, else to `absorb`. It calls
+    `submit` and `cancel` when their event is observed, and `on_time(due)` before the first row observed at or after
+    `due`. A returned event may have a later `observed_at` than the call; the host holds it back until then.
     """
 
     def __init__(self, book: Book) -> None:
@@ -57,9 +57,10 @@ class SimulatedExchange(Trading):
         self._frame: Frame | None = None
         self._see, self._read_to, self._seen_to = Specialized(see), 0, 0
         self.watch = Watch(np.full(count, NEVER, np.int64), np.full((count, 4), UNBOUNDED))
-        """Times and prices from which a row may affect a working order. All other rows are quiet."""
+        """Times and prices from which a row may affect a working order."""
         self._tight = [UNBOUNDED] * count
-        self._dues = [NEVER] * count
+        self._dues: dict[int, int] = {}
+        """Like `due`, for each instrument that has one."""
         self.due = NEVER
         """Time by which `on_time` must be called; NEVER if no order ends by itself."""
         for index in range(count):
@@ -106,16 +107,19 @@ class SimulatedExchange(Trading):
         if bounds != self._tight[index]:
             self._tight[index], self.watch.bounds[index] = bounds, tuple(bounds)  # numpy reads a plain tuple faster
         due = due if due == NEVER else due + self._latency_ns
-        if due != self._dues[index]:
+        if due != self._dues.get(index, NEVER):
             self._dues[index] = due
-            self.due = min(self._dues)
+            if due == NEVER:
+                del self._dues[index]
+            self.due = min(self._dues.values()) if self._dues else NEVER
 
     def _review(self) -> None:
-        """Recompute the same for all perpetuals and futures. Called whenever the margin may have changed."""
+        """Recompute the same for perpetuals and futures that are or were held, when the margin may have changed."""
         if self._clearing.contracts:
             self._read()
+            before = self._clearing.watched
             self._clearing.review()
-            for index in self._clearing.contracts:
+            for index in before | self._clearing.watched:
                 self._refresh(index)
 
     # Orders
@@ -185,7 +189,7 @@ class SimulatedExchange(Trading):
 
     # Market data
 
-    def quiet_until(self, frame: Frame, lo: int, hi: int) -> int:
+    def next_touch(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`. Changes no state."""
         if not self.working:
             return hi
@@ -200,7 +204,7 @@ class SimulatedExchange(Trading):
         )
 
     def absorb(self, frame: Frame, lo: int, hi: int) -> None:
-        """Accept quiet rows [lo, hi). They are processed only when their data is needed."""
+        """Accept rows [lo, hi), which affect no order. They are processed only when their data is needed."""
         if frame is not self._frame:
             self._read()
             self._frame, self._read_to = frame, lo

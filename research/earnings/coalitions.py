@@ -5,7 +5,7 @@ A silenced voter abstains at the moment when its answer arrived. Removing it wou
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
+from collections import Counter, defaultdict
 from collections.abc import Collection
 from decimal import Decimal
 from math import ulp
@@ -13,17 +13,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
 from quorum.agents.rules.money import CENT, add, quantize, subtract
 from quorum.agents.screen import ends_question
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.sources import archived_inputs, open_archive
+from quorum.replay.backtest import Data, backtest
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
 from quorum.replay.cassette.recorded import NO_ANSWERS, RecordedVerdicts, Verdict
 from quorum.replay.cassette.shared import SharedGateway
-from quorum.replay.collector import gc_paused
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.sweep import Sources
 from quorum.reports.measures.standstill import TradingWatch
 from quorum.research.earnings.orders import OrderLog, Orders
@@ -32,8 +29,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.strategies.model import predictor_of
-from quorum.strategies.runtime import REPLAY
 
 
 class Played(NamedTuple):
@@ -69,13 +64,11 @@ class Coalitions:
     def play(self, silent: Collection[str]) -> Played:
         """Replay the book with these voters silenced. Raises StoppedError if an agent fails."""
         book, log = self._book, _Log()
-        desk, gateway = Desk(book, REPLAY), _Silencer(self._gateway, book, silent)
-        engine = Engine(desk, SimulatedExchange(book), gateway, log, predictor_of(book))
-        with gc_paused():
-            deque(engine.run(self._frames, self._inputs), maxlen=0)
-        start, end = (int(self._frames[i].observed_at[i]) if self._frames else engine.now for i in (0, -1))
+        gateway = _Silencer(self._gateway, book, silent)
+        run = backtest(book, Data(self._frames, self._inputs), gateway, sink=log)
+        start, end = (int(self._frames[i].observed_at[i]) if self._frames else run.now for i in (0, -1))
         equity = {day: value for day, value in log.equity.items() if _day(start) <= day < _day(end)}
-        equity[_day(end)] = desk.portfolio.equity()
+        equity[_day(end)] = run.desk.portfolio.equity()
         return Played(
             profit=quantize(subtract(equity[_day(end)], book.cash), CENT),
             profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},

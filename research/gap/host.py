@@ -78,8 +78,8 @@ class Host:
             place = frame.observed_at.item(row), market.ranks.item(row)
             if changed_at := self._run_until(place):
                 return changed_at
-            quiet = self._venue.quiet_until(frame, row, market.count_before(*self._next_due()))
-            stop = self._desk.scan(frame, row, quiet) if quiet > row else row
+            touched = self._venue.next_touch(frame, row, market.count_before(*self._next_due()))
+            stop = self._desk.scan(frame, row, touched) if touched > row else row
             if stop > row:
                 self._venue.absorb(frame, row, stop)
                 self._seq, self._now, row = self._seq + stop - row, frame.observed_at.item(stop - 1), stop

@@ -10,11 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
-from quorum.replay.cassette.gateway import ReplayGateway
-from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.log import NoLog
 from quorum.reports.measures.standstill import TradingWatch
 from quorum.research.gym.market import Market
@@ -27,7 +23,6 @@ from quorum.schemas.events.control import Command
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.predictions import PositionPredicted
-from quorum.strategies.runtime import REPLAY
 
 POLICY = replace(Code.of("policy", ""), files=())
 """The rule of a book that a policy trades: a model without a source."""
@@ -35,20 +30,20 @@ Info = dict[str, Any]
 Step = tuple[Observation, float, bool, bool, Info]
 
 
-class Episode(Engine):
+class Episode(Backtest):
     """Trades a book whose rule is `POLICY` from one point of a market to another."""
 
     def __init__(self, book: Book, market: Market, first: int, last: int, decision_ns: int) -> None:
         """Warm a new desk up on the candles of the first observation."""
-        gateway = ReplayGateway(book, RecordedVerdicts(), {})
-        super().__init__(Desk(book, REPLAY), SimulatedExchange(book), gateway, NoLog(self._follow))
+        inputs = market.inputs(first, last)
+        data = Data(market.frames(first, last), inputs)
+        super().__init__(book, data, sink=NoLog(self._follow), predictor=lambda _: None)  # the policy answers
         self._market, self._point, self._last = market, first, last
         self._decision_ns, self._digest = decision_ns, model_sha256(book, POLICY)
         self._observer, self._watch = Observer(self.desk), TradingWatch()
         self._wanted, self._equity, self._rejected = 0.0, book.cash, ""
-        inputs = market.inputs(first, last)
         self._last_command_at = max((each.observed_at for each in inputs if isinstance(each, Command)), default=0)
-        self._running = self.run(market.frames(first, last), inputs)
+        self._running = iter(self)
         self.is_over = False
         next(self._running)
 

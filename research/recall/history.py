@@ -8,23 +8,19 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import computed
 from quorum.connectors.voters.protocol import abstention
-from quorum.replay.archive.sources import archived_inputs, open_archive
+from quorum.replay.archive.sources import open_archive
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.find import Span
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import Verdict
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import NoLog
 from quorum.replay.settings import Progress
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book, ConsensusSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import PricePart, VerdictRequested
-from quorum.strategies.runtime import REPLAY
 
 
 class Move(NamedTuple):
@@ -91,9 +87,9 @@ def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]
         risk=replace(book.risk, code=None),
     )
     source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), History(book)
-    engine = Engine(Desk(asks, REPLAY), SimulatedExchange(asks), history, NoLog())
-    for _ in engine.run(source.frames(), archived_inputs(source)):
-        on_progress(Progress(*source.span, engine.now, engine.seq))
+    run = Backtest(asks, Data.streamed(source), history)
+    for _ in run:
+        on_progress(Progress(*source.span, run.now, run.seq))
     return history
 
 

@@ -245,7 +245,7 @@ class PaperBook:
         while lo < n:
             self._emit_due(int(times[lo]))
             end = n if exchange.due > times[-1] else int(times.searchsorted(exchange.due, "left"))
-            stop = exchange.quiet_until(frame, lo, end)
+            stop = exchange.next_touch(frame, lo, end)
             if stop > lo:
                 exchange.absorb(frame, lo, stop)
             if stop < end:

@@ -73,11 +73,11 @@ def test_an_order_expires_one_ns_after_its_expiry_time() -> None:
 def test_every_span_is_quiet_without_orders() -> None:
     exchange = SimulatedExchange(book_of())
     frame = frame_of([bar(0, FLAT), bar(1, FLAT)])
-    assert exchange.quiet_until(frame, 0, 2) == 2
+    assert exchange.next_touch(frame, 0, 2) == 2
     send(exchange, order("a", "buy"), ns(0))
-    assert exchange.quiet_until(frame, 0, 2) == 0
+    assert exchange.next_touch(frame, 0, 2) == 0
     exchange.on_row(frame, 0)
-    assert exchange.quiet_until(frame, 1, 2) == 2
+    assert exchange.next_touch(frame, 1, 2) == 2
 
 
 def test_rows_are_quiet_until_a_resting_order_can_fill() -> None:
@@ -90,18 +90,18 @@ def test_rows_are_quiet_until_a_resting_order_can_fill() -> None:
     send(exchange, order("b", "sell", limit="101"), ns(0))
     send(exchange, order("c", "sell", stop="97"), ns(0))
     send(exchange, order("d", "buy", stop="101.5"), ns(0))
-    assert exchange.quiet_until(frame, 0, len(frame)) == 0
+    assert exchange.next_touch(frame, 0, len(frame)) == 0
     assert exchange.on_row(frame, 0) == []
-    assert exchange.quiet_until(frame, 1, len(frame)) == 50
+    assert exchange.next_touch(frame, 1, len(frame)) == 50
     assert [describe(e) for e in exchange.on_row(frame, 50)] == ["a filled 1 @ 99 as maker at 60s"]
-    assert exchange.quiet_until(frame, 51, len(frame)) == 51
+    assert exchange.next_touch(frame, 51, len(frame)) == 51
 
 
 def test_a_bar_that_closes_as_an_order_becomes_active_is_quiet() -> None:
     exchange = SimulatedExchange(book_of())
     frame = frame_of([bar(0, FLAT), bar(1, FLAT)])
     send(exchange, order("a", "buy"), ns(60))
-    assert exchange.quiet_until(frame, 0, 2) == 1
+    assert exchange.next_touch(frame, 0, 2) == 1
 
 
 def test_overdue_expiries_are_reported_in_time_order() -> None:

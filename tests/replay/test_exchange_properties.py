@@ -171,7 +171,7 @@ def test_absorbing_a_quiet_row_equals_processing_it(case: Case) -> None:
     for row in range(len(frame)):
         for command in case.commands.get(row, ()):
             send(exchange, command, int(frame.observed_at[max(row - 1, 0)]))
-        quiet = exchange.quiet_until(frame, row, row + 1) > row
+        quiet = exchange.next_touch(frame, row, row + 1) > row
         absorbing, answering = SimulatedExchange(case.book), SimulatedExchange(case.book)
         saved = exchange.snapshot()
         for copy in (absorbing, answering):

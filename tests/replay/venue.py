@@ -210,7 +210,7 @@ def drive(
             if spans:
                 to_command = min((k for k in commands if k > done), default=done + n) - done
                 end = min(n, lo + to_command, int(np.searchsorted(frame.observed_at, exchange.due)))
-                stop = exchange.quiet_until(frame, lo, end)
+                stop = exchange.next_touch(frame, lo, end)
                 exchange.absorb(frame, lo, stop)
             if stop < end:
                 answers = exchange.on_row(frame, stop)

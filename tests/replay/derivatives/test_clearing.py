@@ -148,7 +148,7 @@ def test_skipping_quiet_rows_misses_no_liquidation_of_positions_that_share_their
         send(exchange, order("a", "buy", "10"), ns(0))
         send(exchange, replace(order("b", "sell", "10"), instrument=names[1]), ns(0))
         for row in range(len(rows)):
-            if skips and exchange.quiet_until(frame, row, row + 1) > row:
+            if skips and exchange.next_touch(frame, row, row + 1) > row:
                 exchange.absorb(frame, row, row + 1)
             else:
                 events += exchange.on_row(frame, row)

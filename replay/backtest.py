@@ -1,0 +1,95 @@
+"""The one place that assembles a backtest from a book, its data, verdicts, a venue and a sink for the events.
+
+Replays, sweeps, experiments, what-ifs, audits, voter earnings and Gymnasium differ only in what they pass here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator
+from typing import TYPE_CHECKING, NamedTuple
+
+from quorum.agents.frame import Frame
+from quorum.agents.pipeline import Desk
+from quorum.agents.series.evaluate import Runtime
+from quorum.replay.archive.sources import Archive, archived_inputs
+from quorum.replay.cassette.gateway import ReplayGateway
+from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.collector import gc_paused
+from quorum.replay.engine import Engine
+from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.log import Log, NoLog
+from quorum.replay.ports import Exchange, Gateway, Predictor
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.strategies.model import predictor_of
+from quorum.strategies.runtime import REPLAY
+
+if TYPE_CHECKING:
+    from quorum.replay.archive.past import Past
+
+
+class Data(NamedTuple):
+    """What a backtest reads."""
+
+    frames: Iterable[Frame]
+    inputs: Iterable[Event] = ()
+    """Texts, commands and funding rates, sorted by `observed_at`."""
+    past: Past | None = None
+    """Earlier market data on which indicators warm up. With None, they start cold."""
+
+    @classmethod
+    def streamed(cls, archive: Archive, past: Past | None = None) -> Data:
+        """Return an archive's data for one backtest, which reads it as it goes."""
+        return cls(archive.frames(), archived_inputs(archive), past)
+
+
+class Backtest(Engine):
+    """A backtest that its caller advances. Iterating replays the data, and yields each frame when it is done."""
+
+    def __init__(
+        self,
+        book: Book,
+        data: Data,
+        verdicts: Gateway | None = None,
+        venue: Exchange | None = None,
+        sink: Log | None = None,
+        *,
+        runtime: Runtime = REPLAY,
+        predictor: Callable[[Book], Predictor | None] = predictor_of,
+    ) -> None:
+        """Build the desk and warm it up. Raises QuorumError if the book's code or the earlier data is unusable.
+
+        By default no voter is asked, the venue is simulated as the book describes it, and events are only counted.
+        `runtime` runs the book's files, and `predictor` returns what answers for its `@model`.
+        """
+        desk, model = Desk(book, runtime), predictor(book)
+        self.warmed = data.past.warm(desk, model) if data.past else None
+        """Whether the earlier data sufficed to warm the indicators; None if there is none."""
+        verdicts = ReplayGateway(book, RecordedVerdicts(), {}) if verdicts is None else verdicts
+        venue = SimulatedExchange(book) if venue is None else venue
+        super().__init__(desk, venue, verdicts, NoLog() if sink is None else sink, model)
+        self._data = data
+
+    def __iter__(self) -> Iterator[Frame]:
+        """Replay the data. Raises StoppedError if an agent fails."""
+        frames, inputs, _ = self._data
+        try:
+            yield from self.run(frames, inputs)
+        finally:
+            if isinstance(inputs, Generator):  # prices may end before the texts do
+                inputs.close()
+
+    def complete(self) -> None:
+        """Replay all the data, with garbage collection paused."""
+        with gc_paused():
+            for _ in self:
+                pass
+
+
+def backtest(
+    book: Book, data: Data, verdicts: Gateway | None = None, venue: Exchange | None = None, sink: Log | None = None
+) -> Backtest:
+    """Replay a book to the end of its data, and return the finished backtest. Raises QuorumError."""
+    run = Backtest(book, data, verdicts, venue, sink)
+    run.complete()
+    return run

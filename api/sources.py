@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
-from quorum.replay.rundir import BOOK, RunDir
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.errors import ArchiveError, KafkaError, NotFoundError, QuorumError
+from quorum.storage.rundir import BOOK, RunDir
 
 if TYPE_CHECKING:
     from quorum.streams.kafka.settings import Kafka

@@ -35,7 +35,6 @@ from quorum.agents.pipeline import Desk
 from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings as ImportSettings
 from quorum.connectors.voters.lexicons import VADER
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
@@ -46,6 +45,7 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.storage.archive.sources import open_archive
 
 PER_KIND = 10
 """Items of each kind per market: 200 in total, for ten kinds and two markets."""

@@ -16,12 +16,12 @@ from rich.table import Table
 from benchmarks.market import write_market
 from benchmarks.peers.peer import Lap, Stopwatch
 from benchmarks.quorum_ema import archived, ema_book, replayed
-from quorum.replay.archive.sources import open_archive
+from quorum.collector import gc_paused
 from quorum.replay.audit.log import Audited
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.collector import gc_paused
 from quorum.schemas.book.book import Book
+from quorum.storage.archive.sources import open_archive
 
 MODELS = ("vader", "textblob", "trend")
 BOOKS: dict[str, Book] = {

@@ -29,11 +29,11 @@ from benchmarks.peers.peer import Lap, Stopwatch
 from benchmarks.quorum_ema import INSTRUMENT, ema_book
 from quorum.connectors.archive.folders import write
 from quorum.connectors.store.cache import THREADS
-from quorum.replay.archive.files import Place
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.synthetic.walk import START_NS, bars_table, walk, write_bars
 from quorum.schemas.base import NS_PER_DAY
+from quorum.storage.archive.files import Place
 from tests.faultproxy import Fault, FaultProxy
 
 BOOK = ema_book(400, 1000)

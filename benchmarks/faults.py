@@ -30,7 +30,6 @@ from rich.table import Table
 from benchmarks.fault_count import differing, journal_of, records_of, wrong_positions
 from benchmarks.fault_kinds import FAULTS, ROLES, disturbed
 from deploy.kafka.broker import Broker
-from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -40,6 +39,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL, ORDERS, PROGRESS, unpack

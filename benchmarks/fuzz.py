@@ -29,7 +29,6 @@ from msgspec.structs import replace
 from benchmarks.fuzz_records import Forger
 from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
 from deploy.kafka.broker import Broker, free_port
-from quorum.cli.book.files import load_book
 from quorum.cli.live.control import envelope
 from quorum.schemas.base import NS_PER_MS, derived_event
 from quorum.schemas.book.book import Book
@@ -39,6 +38,7 @@ from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.topics import TOPICS
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions

@@ -23,8 +23,7 @@ from quorum.agents.frame import BAR, Floats, Frame
 from quorum.agents.lessons.conditions import case_of
 from quorum.agents.lessons.search import Case, groups_of, matches, search
 from quorum.agents.pipeline import Desk
-from quorum.cli.book.files import build_book
-from quorum.cli.console import Bar
+from quorum.console import Bar
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN
@@ -32,6 +31,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.lessons import LessonProposed
 from quorum.schemas.events.trades import TradeClosed
+from quorum.storage.book.files import build_book
 from quorum.strategies.runtime import REPLAY
 from tests.simulation.hostile import Observer, RandomModels
 

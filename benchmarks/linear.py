@@ -24,12 +24,12 @@ from benchmarks.peers.peer import Stopwatch, peak_rss_mb
 from benchmarks.quorum_ema import INSTRUMENT, ema_book
 from benchmarks.ticks import hours
 from quorum.connectors.archive.folders import write
-from quorum.replay.archive.rowgroups import RowFilter, groups
-from quorum.replay.archive.sources import Archive, open_archive
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.synthetic.walk import START_NS, bars_table, walk, write_bars
 from quorum.schemas.base import NS_PER_DAY
+from quorum.storage.archive.rowgroups import RowFilter, groups
+from quorum.storage.archive.sources import Archive, open_archive
 
 SIZES = (100_000, 300_000, 1_000_000, 3_000_000, 10_000_000)
 FULL_SIZES = (*SIZES, 30_000_000, 100_000_000)

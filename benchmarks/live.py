@@ -29,11 +29,11 @@ from rich.table import Table
 
 from benchmarks.live_load import FLIPS, LOAD, WARM_FLIPS, book_file, flip, tick
 from deploy.kafka.broker import Broker
-from quorum.cli.book.files import load_book
-from quorum.replay.collector import gc_paused
+from quorum.collector import gc_paused
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.streams.ops.changes import request_changes

@@ -23,16 +23,16 @@ from quorum.agents.memory.nearest import nearest
 from quorum.agents.memory.similar import similar
 from quorum.agents.memory.situation import DIMENSIONS
 from quorum.agents.pipeline import Desk
-from quorum.replay.collector import gc_paused
+from quorum.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import NoLog
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
+from quorum.storage.log import NoLog
 from quorum.streams.desk.bookhost import BookHost
 from tests.agents.memories import fill_memory
 from tests.agents.scene import all_of

@@ -18,13 +18,13 @@ from benchmarks.market import COLUMNS
 from benchmarks.quorum_ema import INSTRUMENT, archived
 from benchmarks.realdata import REAL_DATA
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.reports.measures.scorecard import HEADINGS, scorecard
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.storage.rundir import RunDir
 from tests.replay.excursions import naive_excursion
 
 BARS = REAL_DATA / "bars" / "bitfinex_btcusd_1m_2018.parquet"

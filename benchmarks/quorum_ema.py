@@ -36,21 +36,21 @@ from benchmarks.peers.peer import (
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
 from quorum.agents.series.evaluate import NO_CODE, Runtime
+from quorum.collector import gc_paused
 from quorum.connectors.archive.folders import ROW_GROUP_ROWS, SCHEMAS
 from quorum.connectors.voters import VOTERS, offline_voters
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import JOURNAL, DecisionLog, FileLog
-from quorum.replay.rundir import BOOK
 from quorum.replay.synthetic.walk import Bars, bars_table
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.log import JOURNAL, DecisionLog, FileLog
+from quorum.storage.rundir import BOOK
 
 INSTRUMENT = "BTC/USDT@sim"
 WARM_UP_FRAMES = 2

@@ -16,16 +16,16 @@ from benchmarks.lessons import book_of, frame_of
 from benchmarks.stops import BARS
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
-from quorum.cli.console import Bar
 from quorum.connectors.voters import Opinion, computed
+from quorum.console import Bar
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import NoLog
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.rollout import ModelStageChanged
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.storage.log import NoLog
 from tests.agents.markets import part
 
 HOUR_NS, CLOSE = 60 * NS_PER_MIN, 3

@@ -9,8 +9,8 @@ from playwright.sync_api import Page, expect
 
 from benchmarks.ui import demo_run
 from deploy.kafka.broker import Broker
-from quorum.replay.rundir import RunDir
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
 from tests.api.serving import serving

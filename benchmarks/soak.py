@@ -25,10 +25,10 @@ from rich.table import Table
 from benchmarks.live import namespace, worker_environment
 from benchmarks.live_load import FLIPS, LOAD, book_file, flip, tick
 from deploy.kafka.broker import Broker
-from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.reading import newest_first, newest_position
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import PROGRESS

@@ -20,8 +20,8 @@ from benchmarks.quorum_ema import archived, ema_book, replayed
 from benchmarks.replay import PEERS_VENV
 from quorum.agents.own_rule import graph_of
 from quorum.agents.series.evaluate import Runtime
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.storage.archive.sources import open_archive
 from quorum.strategies.compile import Compiled
 from quorum.strategies.library import library
 from quorum.strategies.load import load

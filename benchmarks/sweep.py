@@ -21,7 +21,8 @@ from benchmarks.market import write_market
 from benchmarks.quorum_ema import INSTRUMENT, archived
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.replay.sweep import Outcome, Setting, Sources, book_with, settings_of, sweep
+from quorum.replay.sweep import Sources, book_with, settings_of, sweep
+from quorum.reports.measures.outcome import Outcome, Setting
 from quorum.reports.pages.results import Summary
 
 MINUTES = 365 * 24 * 60

@@ -26,11 +26,11 @@ from rich.table import Table
 from benchmarks.peers.peer import Stopwatch, peak_rss_mb
 from benchmarks.quorum_ema import INSTRUMENT, ema_book
 from quorum.connectors.archive.folders import NS_PER_HOUR, ROW_GROUP_ROWS, SCHEMAS, write
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.synthetic.walk import START_NS, bell, compounded, generator, to_price
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.storage.archive.sources import open_archive
 
 TICKS, SEED, REPEAT = 10_000_000, 1, 3
 HOUR_TICKS = 200_000

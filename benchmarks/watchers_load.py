@@ -13,11 +13,11 @@ import yaml
 from confluent_kafka import Producer
 
 from benchmarks.live_load import FLIPS, LOAD, book_file, flip, tick
-from quorum.cli.book.files import load_book
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.texts import TweetPosted
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import kafka_from
 
 SYMBOLS = (LOAD, *FLIPS[:2])

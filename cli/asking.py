@@ -1,13 +1,8 @@
-"""What commands that call models share: the estimate, the progress bar, Ctrl-C and the exit code."""
+"""What commands that call models share: the estimate and the exit code."""
 
 from __future__ import annotations
 
-import signal
 import sys
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from types import FrameType
 from typing import TYPE_CHECKING
 
 import typer
@@ -15,10 +10,9 @@ import typer
 if TYPE_CHECKING:
     from quorum.replay.cassette.find import Estimate
     from quorum.replay.cassette.gateway import Asked
-    from quorum.replay.settings import Reached
     from quorum.schemas.book.book import Book
 
-INCOMPLETE, INTERRUPTED = 1, 130
+INCOMPLETE = 1
 
 
 def exit_if_unanswered(asked: Asked) -> None:
@@ -32,68 +26,11 @@ def exit_if_unanswered(asked: Asked) -> None:
         raise typer.Exit(INCOMPLETE)
 
 
-@contextmanager
-def stopped_by_interrupt(stop: Callable[[], None]) -> Iterator[None]:
-    """Call `stop` at the first Ctrl-C; a second one raises KeyboardInterrupt."""
-    if threading.current_thread() is not threading.main_thread():  # no other thread receives signals
-        yield
-        return
-
-    def on_interrupt(signum: int, frame: FrameType | None) -> None:
-        del signum, frame
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-        stop()
-
-    before = signal.signal(signal.SIGINT, on_interrupt)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGINT, before)
-
-
-@contextmanager
-def asking_progress() -> Iterator[Callable[[Reached], None]]:
-    """Yield a function that updates a progress bar with cost so far, worst-case cost to come and time left."""
-    from rich.progress import BarColumn, MofNCompleteColumn, TextColumn, TimeRemainingColumn
-
-    from quorum.cli.console import Bar
-
-    bar = Bar(
-        TextColumn("asking"),
-        BarColumn(),
-        MofNCompleteColumn(),
-        TextColumn("${task.fields[cost]} spent, ${task.fields[worst]} at most to come,"),
-        TimeRemainingColumn(),
-        TextColumn("left"),
-    )
-    task = bar.add_task("", total=None, cost="0", worst="?")
-    started = False
-
-    def show(reached: Reached) -> None:
-        nonlocal started
-        if not started:
-            started = True
-            bar.start()
-        bar.update(
-            task,
-            total=reached.whole,
-            completed=reached.done,
-            cost=f"{reached.cost_usd:.4f}",
-            worst=f"{reached.worst_left_usd:.2f}",
-        )
-
-    try:
-        yield show
-    finally:
-        if started:
-            bar.stop()
-
-
 def print_estimate(book: Book, found: list[Estimate]) -> None:
     """Print a table of open questions, tokens and cost per model, and the book's budget."""
     from rich.table import Table
 
-    from quorum.cli.console import Console
+    from quorum.console import Console
 
     table = Table(title=f"{book.name}: unanswered questions, with maximum and likely cost")
     for name in ("model", "questions", "max\ntokens", "likely\ntokens", "max\nUSD", "USD with\nretries", "likely\nUSD"):

@@ -73,9 +73,9 @@ def status(lake: Lake, topics: Topics = None) -> None:
     """
     from rich.table import Table
 
-    from quorum.cli.console import Console
     from quorum.connectors.lake.chains import partitions_of, read_partition
     from quorum.connectors.store.opening import open_store
+    from quorum.console import Console
 
     store = open_store(lake)
     places = partitions_of(store, topics or [])
@@ -102,10 +102,10 @@ def compact(
     """
     from time import time_ns
 
-    from quorum.cli.span import parse_time
     from quorum.connectors.lake.chains import partitions_of, read_partition
     from quorum.connectors.lake.compact import compact as merge
     from quorum.connectors.store.opening import open_store
+    from quorum.storage.span import parse_time
 
     store = open_store(lake)
     until = min(parse_time(before) or time_ns(), time_ns())
@@ -172,10 +172,10 @@ def build(
 
     Example: quorum lake build s3://bucket/lake --from 2024-01-01 --to 2024-02-01
     """
-    from quorum.cli.console import Console
     from quorum.connectors.processed.build import build as make
     from quorum.connectors.processed.indicators import build_indicators
     from quorum.connectors.store.opening import open_store
+    from quorum.console import Console
     from quorum.strategies.columns import IndicatorColumns
 
     first, last = (_day(text) if text else None for text in (start, end))
@@ -211,7 +211,7 @@ def restore(
 
     from quorum.cli.cluster import cluster
     from quorum.connectors.store.opening import open_store
-    from quorum.replay.formats import moment
+    from quorum.formats import moment
     from quorum.streams.kafka.wire import JOURNAL
     from quorum.streams.lake.restore import restore as write
 
@@ -261,7 +261,7 @@ def postgres(
     from quorum.streams.postgres.database import connect
 
     if runs:
-        from quorum.replay.rundir import open_run
+        from quorum.storage.rundir import open_run
         from quorum.streams.postgres.runs import project_run
 
         refuse_options(ctx, "run folders", "once", "rebuild", "allow_gaps")
@@ -361,7 +361,7 @@ def _interruptible(left: str) -> Iterator[None]:
 @contextmanager
 def _bar(what: str) -> Iterator[Callable[[int, int], None]]:
     """Draw a progress bar and yield a function that updates it with done and total."""
-    from quorum.cli.console import Bar
+    from quorum.console import Bar
 
     with Bar() as bar:
         task = bar.add_task(what, total=None)

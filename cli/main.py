@@ -15,8 +15,8 @@ from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
 from quorum.cli.commands import Root
 from quorum.cli.guesses import OPTION_GUESSES
-from quorum.cli.output import guard_output
 from quorum.crashes import CRASHED, CRASHES, watch_threads
+from quorum.output import guard_output
 from quorum.schemas.errors import KafkaError, QuorumError
 
 HELP = """Backtest and trade a strategy on which language models vote. Start with `quorum demo`.

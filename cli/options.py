@@ -13,7 +13,7 @@ Overrides = Annotated[
     list[str] | None,
     typer.Option("--set", metavar="PATH=VALUE", help="Override a setting of the book: risk.order_pct=5. Repeatable."),
 ]
-"""Every command that reads a book file takes this, and passes it to a loader of `cli.book.files`."""
+"""Every command that reads a book file takes this, and passes it to a loader of `storage.book.files`."""
 Archive = Annotated[
     str | None,
     typer.Option(

@@ -17,8 +17,8 @@ from typer._click import Command, Parameter
 from typer.core import TyperOption
 
 from quorum.cli.commands import PANELS, all_commands
-from quorum.cli.output import json_text
 from quorum.connectors.files.docstrings import event_docs, setting_docs
+from quorum.output import json_text
 from quorum.schemas import fields
 from quorum.schemas.base import Event
 from quorum.schemas.book.jsonschema import book_schema, entry_of, sections, settings_in

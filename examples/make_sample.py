@@ -11,10 +11,10 @@ from pathlib import Path
 
 import numpy as np
 
-from quorum.cli.book.fitting import Fitted, Traded
-from quorum.cli.book.starter import book_yaml
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.replay.synthetic.market import daily_bars, joined
+from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.starter import book_yaml
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 SAMPLE = Scenario(instruments=(BTC, ETH), days=6, seed=14, fake_news=True)

@@ -19,9 +19,7 @@ from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.bulk.scan import MAX_NOTES
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
-from quorum.replay.archive.records import RANKS
-from quorum.replay.formats import moment
-from quorum.replay.log import Log
+from quorum.formats import moment
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
@@ -33,6 +31,8 @@ from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.archive.records import RANKS
+from quorum.storage.log import Log
 
 ARCHIVED = frozenset(kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding"))
 """Types of archived inputs other than market data. They are read one at a time."""

@@ -26,13 +26,10 @@ from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.voters import check_voters
-from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.log import DecisionLog, NoLog, open_log
 from quorum.replay.pace import WallPacer
-from quorum.replay.rundir import BOOK, LOG, Prices, new_run
 from quorum.replay.settings import Progress, Reached, Settings
-from quorum.replay.trials import record_trials
 from quorum.reports.measures import caveats
 from quorum.reports.measures.cautions import cautions
 from quorum.reports.measures.markets.unmodeled import unmodeled
@@ -48,6 +45,10 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import failure_of
+from quorum.storage.archive.sources import Archive, archived_inputs, open_archive
+from quorum.storage.log import DecisionLog, NoLog, open_log
+from quorum.storage.rundir import BOOK, LOG, Prices, new_run
+from quorum.storage.trials import record_trials
 from quorum.strategies.model import predictor_of
 
 
@@ -96,7 +97,7 @@ class Run:
         Raises ArchiveError if the folder contains anything but a run or cannot be written, or if the archive cannot be
         read; QuorumError if a verdict is missing and `on_unrecorded` is `fail`, or if it cannot be requested;
         StoppedError if an agent fails. The log up to that point is kept, with the alert about a failed agent. See
-        `replay.rundir.new_run` for its place.
+        `storage.rundir.new_run` for its place.
         """
         with gc_paused(), new_run(self.settings.out) as out:
             if self.settings.speed is not None and self.settings.cassette is not None:

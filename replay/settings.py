@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.replay.archive.files import Place
-from quorum.replay.log import LogMode, log_sha256_of
-from quorum.replay.replayed import Replayed
+from quorum.storage.archive.files import Place
+from quorum.storage.log import LogMode, log_sha256_of
+from quorum.storage.replayed import Replayed
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):

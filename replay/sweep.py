@@ -30,20 +30,19 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.collector import gc_paused
 from quorum.replay.pool import DIED, run_in_order
-from quorum.replay.rundir import Prices
 from quorum.replay.settings import Progress, Reached
-from quorum.replay.trials import Trial, trial_of
 from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on
 from quorum.reports.measures.markets.unmodeled import unmodeled
 from quorum.reports.measures.marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
+from quorum.reports.measures.outcome import Outcome, Setting
 from quorum.reports.measures.prices import PriceSampler
-from quorum.reports.measures.standstill import Stop, TradingWatch
+from quorum.reports.measures.standstill import TradingWatch
 from quorum.reports.measures.unused import SettingsWatch
 from quorum.reports.pages.deciders import of_fallback
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import parse_book, with_values
+from quorum.schemas.book.parse import Scalar, parse_book, with_values
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
@@ -54,9 +53,6 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 MAX_SETTINGS = 100_000
 MEASURING = ("mark_every_min", "periods_per_year")
 """Settings that give the same trades other metrics."""
-Scalar = int | float | str | bool
-Setting = dict[str, Scalar]
-"""Changed values, by their path in the book, such as `risk.order_pct`."""
 Build = Callable[[dict[str, Any]], Book]
 """Builds a book from its settings. If they name files, it must load and check them."""
 
@@ -73,48 +69,6 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     """Recorded verdicts: a run's folder, a cassette or an archive. None means that voters are asked."""
     cassette: Path | None = None
     """Folder with recorded model answers. `ask_models` requests the missing ones."""
-
-
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """Result of one setting. `metrics` are those of docs/metrics.md; None if a metric has no value."""
-
-    setting: Setting
-    orders: int = 0
-    fills: int = 0
-    breakers: int = 0
-    """Number of times that a breaker tripped."""
-    fees: float = 0.0
-    end_equity: float = 0.0
-    metrics: dict[str, float | None] = {}
-    stopped: Stop | None = None
-    """When and why trading stopped; None if the book could trade to the end or never traded."""
-    unused: dict[str, str] = {}
-    """Settings that had no effect on the run, by path, with the reason."""
-    unfunded: tuple[str, ...] = ()
-    """Perpetuals that were held at a funding time without a rate."""
-    unmodeled: dict[str, str] = {}
-    """Caveats on what the run does not model or count, by kind."""
-    trades: int = 0
-    """Number of closed round trips."""
-    ends_open: bool = False
-    """Whether a position was open at the end."""
-    days: tuple[int, ...] = ()
-    """Days since 1970, to the end of the data even if trading stopped before."""
-    returns: tuple[float, ...] = ()
-    """The book's return on each of the days, as a fraction."""
-    market: tuple[float, ...] = ()
-    """The return of buy and hold on each of the days."""
-    warmed: bool | None = None
-    """Whether earlier data sufficed to warm the indicators; None if no warm-up was asked for."""
-    trial: Trial | None = None
-    """The run's entry for `record_trials`."""
-    failure: str = ""
-    """Why the run failed. The other results are then invalid."""
-
-    @property
-    def traded_to_the_end(self) -> bool:
-        """Whether the book traded and could do so to the end of its run."""
-        return self.fills > 0 and self.stopped is None
 
 
 def check_comparable(varied: Iterable[str]) -> None:

@@ -13,19 +13,20 @@ from typing import Literal
 
 import msgspec
 
-from quorum.cli.backtest.progress import run_with_progress
-from quorum.cli.backtest.sweep import TABLE, run_sweep
-from quorum.cli.book.files import archive_of, build_book
-from quorum.cli.span import parse_span
 from quorum.connectors.store.protocol import place_of
+from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings
-from quorum.replay.sweep import Scalar, Sources, settings_of
+from quorum.replay.sweep import Sources, settings_of
 from quorum.research.books import BookLike, Location, changed_settings, plain
 from quorum.research.comparison import Sweep
 from quorum.research.run import Run
+from quorum.research.sweeping import TABLE, run_sweep
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import Scalar
 from quorum.schemas.errors import BookError
+from quorum.storage.book.files import archive_of, build_book
+from quorum.storage.span import parse_span
 
 
 class CaveatWarning(UserWarning):

@@ -9,9 +9,9 @@ from typing import Any
 
 import numpy as np
 
-from quorum.cli.book.files import read_settings
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
+from quorum.storage.book.files import read_settings
 
 Location = str | PathLike[str]
 BookLike = Location | Mapping[str, Any]

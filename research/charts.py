@@ -9,7 +9,7 @@ from typing import Any
 
 from plotly import graph_objects
 
-from quorum.replay.sweep import Outcome
+from quorum.reports.measures.outcome import Outcome
 from quorum.reports.pages import figures, sweep
 from quorum.reports.pages.page import TEMPLATES, TRADES_MARKED, chosen
 from quorum.reports.pages.results import Results

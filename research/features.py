@@ -9,14 +9,14 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.cli.book.files import build_book
 from quorum.connectors.files.code import read_source
-from quorum.replay.archive.sources import open_archive
-from quorum.replay.rundir import BOOK
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.table import Table
 from quorum.schemas.errors import ArchiveError, BookError
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import build_book
+from quorum.storage.rundir import BOOK
 from quorum.strategies.model.features import FeatureRows, complete
 
 

@@ -12,8 +12,6 @@ from typing import Any, get_args
 import pyarrow as pa
 
 from quorum.agents.rules.money import CONTEXT, ZERO
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.reports.pages.attribution.tables import attribute
 from quorum.reports.pages.compare import METRICS, Finished
 from quorum.reports.pages.outputs import equity_table
@@ -44,6 +42,8 @@ from quorum.schemas.events.execution import (
     OrderRequested,
     ends_order,
 )
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 
 ORDERS = pa.schema(
     {

@@ -11,8 +11,8 @@ from typing import Any
 
 import pyarrow as pa
 
-from quorum.cli.output import visible
-from quorum.replay.formats import NOTHING, price
+from quorum.formats import NOTHING, price
+from quorum.output import visible
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.pages.tables import TIME
 

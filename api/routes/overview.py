@@ -12,11 +12,11 @@ from fastapi import APIRouter
 from quorum.api.sources import Source, Sources
 from quorum.api.wire import Json, Served, returns
 from quorum.connectors.files.plain import check_plain
-from quorum.replay.rundir import SUMMARY
 from quorum.reports.pages.results import Ended
 from quorum.reports.timeline.state import BookState
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.rundir import SUMMARY
 from quorum.streams.ops.bookview import State
 
 router = APIRouter(prefix="/api/v1", tags=["books"])

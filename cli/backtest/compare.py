@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import AsJson, refuse_options
-from quorum.cli.output import print_json
+from quorum.output import print_json
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
@@ -64,8 +64,8 @@ def compare(
 
     Example: quorum compare runs/live --archive archive --html gap.html
     """
-    from quorum.replay.rundir import BOOK
     from quorum.research.imported.freqtrade import LATEST
+    from quorum.storage.rundir import BOOK
 
     if other is None:
         from quorum.cli.backtest.gap import compare_with_backtest
@@ -85,7 +85,7 @@ def compare(
 
 
 def _compare_runs(a: Path, b: Path, as_json: bool) -> None:
-    from quorum.replay.collector import gc_paused
+    from quorum.collector import gc_paused
     from quorum.replay.difference.comparison import compare_runs
 
     with gc_paused():
@@ -102,8 +102,8 @@ def print_comparison(compared: Comparison) -> None:
     from rich.box import SIMPLE
     from rich.table import Column, Table
 
-    from quorum.cli.console import Console
-    from quorum.replay.formats import MINUS, measured, number
+    from quorum.console import Console
+    from quorum.formats import MINUS, measured, number
     from quorum.reports.pages.compare import METRICS
 
     settings = Table(*(Column(name, overflow="fold") for name in ("setting", "A", "B")), box=SIMPLE)
@@ -142,7 +142,7 @@ def _differences(compared: Comparison) -> Iterator[str]:
 
 
 def _described(title: str, difference: Difference) -> Iterator[str]:
-    from quorum.replay.formats import moment
+    from quorum.formats import moment
 
     sides = {name: event for name, event in (("A", difference.a), ("B", difference.b)) if event is not None}
     places = " and ".join(f"{name} (seq {event.seq})" for name, event in sides.items())

@@ -39,15 +39,15 @@ def demo(
 
     Example: quorum demo --days 7 --bar-min 1
     """
-    from quorum.cli.asking import INTERRUPTED
     from quorum.cli.backtest.replay import run_replay
-    from quorum.replay.collector import gc_paused
+    from quorum.collector import gc_paused
+    from quorum.interrupt import INTERRUPTED
 
     with gc_paused():
-        from quorum.cli.book.files import load_book
-        from quorum.cli.book.starter import write_book
         from quorum.replay.settings import Settings
         from quorum.replay.synthetic import Scenario, write_archive
+        from quorum.storage.book.files import load_book
+        from quorum.storage.book.starter import write_book
 
         scenario = Scenario((INSTRUMENT,), days, seed, flash_crash=flash_crash, fake_news=fake_news, bar_min=bar_min)
         if bar_min > 1:
@@ -68,8 +68,8 @@ def demo(
 
 def _book_yaml(file: Path, mode: str, bar_min: int) -> str:
     """Return the starter book, with averages short enough for the 30 trades that a verdict on luck needs."""
-    from quorum.cli.book.fitting import Fitted, Traded
-    from quorum.cli.book.starter import book_yaml
+    from quorum.storage.book.fitting import Fitted, Traded
+    from quorum.storage.book.starter import book_yaml
 
     fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
     fitted = Fitted(

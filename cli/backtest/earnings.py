@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.output import print_json
+from quorum.output import print_json
 
 if TYPE_CHECKING:
     from quorum.reports.pages.earnings import VoterEarnings
@@ -14,8 +14,8 @@ if TYPE_CHECKING:
 
 def compute(run: Path, archive: str | None, workers: int, keep: bool) -> VoterEarnings:
     """Replay every coalition of a run's voters with a progress bar. With `keep`, add the result to the run."""
-    from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.store.protocol import place_of
+    from quorum.console import fetch_progress
     from quorum.reports.pages.compare import Finished
     from quorum.reports.pages.earnings import keep_earnings
     from quorum.research.earnings.shares import earnings_of
@@ -34,9 +34,9 @@ def print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
     from rich.box import HORIZONTALS
     from rich.table import Column, Table
 
-    from quorum.cli.console import Console
-    from quorum.replay.rundir import EARNINGS, REPORT
+    from quorum.console import Console
     from quorum.reports.pages.earnings import HEADINGS
+    from quorum.storage.rundir import EARNINGS, REPORT
 
     figures = (Column(heading, justify="right", overflow="fold") for heading in HEADINGS[1:])
     table = Table(
@@ -57,8 +57,8 @@ def print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
 
 def print_orders(run: Path, voter: str, silent: list[str], archive: str | None, as_json: bool) -> None:
     """Print the orders that a voter changed: one per line, however narrow the terminal is, so that ids stay whole."""
-    from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.store.protocol import place_of
+    from quorum.console import fetch_progress
     from quorum.reports.pages.compare import Finished
     from quorum.reports.pages.earnings import ORDER_HEADINGS
     from quorum.research.earnings.shares import step_of

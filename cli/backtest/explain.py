@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import AsJson, refuse_options
-from quorum.cli.output import print_json
+from quorum.output import print_json
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -51,8 +51,8 @@ def explain(
     Example: quorum explain runs/btc-sweep
     """
     from quorum.cli.backtest import earnings
-    from quorum.replay.rundir import BOOK
     from quorum.research.luck.choice import read_choice
+    from quorum.storage.rundir import BOOK
 
     if orders:
         refuse_options(ctx, "--orders", "by", "other_trials", "workers", "keep")
@@ -95,8 +95,8 @@ def _attribution(run: Path, by: list[str] | None) -> Attribution:
 def _print_profit(found: Attribution) -> None:
     from rich.table import Column, Table
 
-    from quorum.cli.console import Console
-    from quorum.replay.formats import signed
+    from quorum.console import Console
+    from quorum.formats import signed
     from quorum.reports.pages.attribution.tables import TITLES
 
     figures = (Column(heading, justify="right", no_wrap=True) for heading in ("Trades", found.currency))
@@ -119,7 +119,7 @@ def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> No
     from rich.box import SIMPLE
     from rich.table import Column, Table
 
-    from quorum.cli.console import Console
+    from quorum.console import Console
     from quorum.research.luck.explain import LIMITS, explained
 
     console = Console(highlight=False)

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.output import print_json
+from quorum.output import print_json
 
 if TYPE_CHECKING:
     from quorum.research.gap.chain import Gap
@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
     """Print why a live book made more or less than its backtest, and write that to the page `html` if given."""
-    from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.files.code import read_code
     from quorum.connectors.store.protocol import place_of
+    from quorum.console import fetch_progress
     from quorum.research.gap.chain import split_gap
     from quorum.research.gap.page import write_gap
     from quorum.research.gap.steps import Step
@@ -33,7 +33,7 @@ def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html
 
 
 def _print(found: Gap) -> None:
-    from quorum.replay.formats import moment
+    from quorum.formats import moment
     from quorum.research.gap.page import headline, remarks, rows
 
     lines = [f"{found.book}, {moment(found.start)} to {moment(found.end)} UTC", headline(found), ""]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.output import print_json
+from quorum.output import print_json
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -31,8 +31,8 @@ def compare_with_engine(
 
 
 def _print(compared: TradesCompared) -> None:
-    from quorum.cli.console import Console
-    from quorum.replay.formats import measured, signed
+    from quorum.console import Console
+    from quorum.formats import measured, signed
     from quorum.research.imported.compare import MEASURES
 
     console, matches, engine = Console(highlight=False), compared.matches, compared.engine
@@ -67,7 +67,7 @@ def _table(title: str, *engines: str) -> Table:
 
 
 def _cell(trade: Trade | None) -> str:
-    from quorum.replay.formats import NOTHING, moment, price, signed
+    from quorum.formats import NOTHING, moment, price, signed
 
     if trade is None:
         return NOTHING

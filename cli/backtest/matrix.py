@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from quorum.cli.asking import INCOMPLETE, INTERRUPTED, asking_progress, stopped_by_interrupt
+from quorum.cli.asking import INCOMPLETE
+from quorum.interrupt import INTERRUPTED, stopped_by_interrupt
+from quorum.replay.progress import asking_progress
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -136,7 +138,7 @@ def _watch(stopping: threading.Event) -> Iterator[Callable[[Reached], None]]:
 @contextmanager
 def _progress(rows: int) -> Iterator[Advance]:
     """Show the backtests and the time left. Rows that need none leave the total, or they would count as speed."""
-    from quorum.cli.console import Bar
+    from quorum.console import Bar
 
     with Bar() as bar:
         task = bar.add_task("backtests", total=rows)
@@ -153,8 +155,8 @@ def _print(summary: Summary) -> None:
     from rich.box import SIMPLE
     from rich.table import Table
 
-    from quorum.cli.console import Console
-    from quorum.replay.formats import measured, short_labels
+    from quorum.console import Console
+    from quorum.formats import measured, short_labels
     from quorum.research.matrix.outputs import shown_metrics
     from quorum.research.matrix.summary import HOW_RANKED
 

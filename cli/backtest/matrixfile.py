@@ -9,9 +9,6 @@ from typing import get_args
 
 import msgspec
 
-from quorum.cli.book.files import archive_of, build_book, read_settings
-from quorum.cli.book.overrides import check_not_varied, parse_vary
-from quorum.cli.span import parse_span
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.sweep import MEASURING, check_comparable, settings_of
@@ -19,6 +16,9 @@ from quorum.research.matrix.folds import joined
 from quorum.research.matrix.plan import BookFile, Plan, Window
 from quorum.research.matrix.spec import Matrix, RankBy
 from quorum.schemas.errors import BookError
+from quorum.storage.book.files import archive_of, build_book, read_settings
+from quorum.storage.book.overrides import check_not_varied, parse_vary
+from quorum.storage.span import parse_span
 
 
 def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:

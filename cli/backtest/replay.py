@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.asking import INTERRUPTED
 from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
-from quorum.cli.span import parse_span
+from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
+from quorum.storage.span import parse_span
 
 if TYPE_CHECKING:
     from quorum.replay.settings import Settings
@@ -69,12 +69,12 @@ def replay(
         what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json)
         return
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
-    from quorum.replay.collector import gc_paused
+    from quorum.collector import gc_paused
 
     with gc_paused():
-        from quorum.cli.book.files import archive_of, load_book, run_folder
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.settings import Settings
+        from quorum.storage.book.files import archive_of, load_book, run_folder
 
         start_ns, end_ns = parse_span(start, end)
         read = load_book(book, overrides)
@@ -110,8 +110,8 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> bool:
     """Replay a book through Kafka and print the result. Return True if Ctrl-C interrupted it."""
     import msgspec
 
-    from quorum.cli.backtest.progress import replay_progress
     from quorum.cli.cluster import cluster
+    from quorum.replay.progress import replay_progress
     from quorum.streams.rehearsal.run import rehearse
     from quorum.streams.shutdown import stop_on_signal
 
@@ -130,7 +130,7 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> bool:
 
 def _replay_session(book: Book, settings: Settings, as_json: bool) -> bool:
     """Replay a live session from a lake and print the result. Return True if Ctrl-C interrupted it."""
-    from quorum.cli.backtest.progress import replay_progress
+    from quorum.replay.progress import replay_progress
     from quorum.streams.lake.session import Session
     from quorum.streams.shutdown import stop_on_signal
 
@@ -142,14 +142,14 @@ def _replay_session(book: Book, settings: Settings, as_json: bool) -> bool:
 
 def run_replay(book: Book, settings: Settings, as_json: bool = False) -> bool:
     """Replay a book with a progress bar and print the result. Return True if Ctrl-C interrupted it."""
-    from quorum.replay.collector import gc_paused
+    from quorum.collector import gc_paused
 
     with gc_paused():
         return _run_and_print(book, settings, as_json)
 
 
 def _run_and_print(book: Book, settings: Settings, as_json: bool) -> bool:
-    from quorum.cli.backtest.progress import run_with_progress
+    from quorum.replay.progress import run_with_progress
     from quorum.replay.run import Run
 
     run = Run(book, settings)
@@ -163,7 +163,7 @@ def _run_and_print(book: Book, settings: Settings, as_json: bool) -> bool:
 
 
 def _print(summary: Summary | Unlogged, out: Path, report: bool, as_json: bool) -> None:
-    from quorum.cli.backtest.progress import print_summary
+    from quorum.cli.backtest.summary import print_summary
     from quorum.reports.pages.results import Unlogged
 
     if as_json:
@@ -192,10 +192,10 @@ def audit(
 
     Example: quorum audit runs/rsi --code rsi.py
     """
+    from quorum.collector import gc_paused
     from quorum.connectors.store.protocol import place_of
     from quorum.replay.audit.run import audit as repeat
-    from quorum.replay.collector import gc_paused
-    from quorum.replay.rundir import open_run
+    from quorum.storage.rundir import open_run
 
     root = open_run(run).root
     with gc_paused():

@@ -3,27 +3,23 @@
 from __future__ import annotations
 
 import sys
-import threading
-from contextlib import closing, suppress
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.asking import INTERRUPTED
-from quorum.cli.book.overrides import check_not_varied, parse_vary
 from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
+from quorum.storage.book.overrides import check_not_varied, parse_vary
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorum.replay.sweep import Build, Outcome, Setting, Sources
+    from quorum.reports.measures.outcome import Outcome, Setting
     from quorum.research.luck.verdict import Verdict
 
 SHOWN = 10
-TABLE, PAGE = "sweep.csv", "sweep.html"
 COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")
 BOOK_WORKERS = 2
 _VARY = typer.Option(metavar="PATH=VALUES", help="FROM:TO:STEP or A,B,C, as in risk.order_pct=1:20:1. Repeatable.")
@@ -60,10 +56,11 @@ def sweep(
 
     Example: quorum sweep examples/matrix.yaml
     """
-    from quorum.cli.book.files import archive_of, build_book, read_settings
-    from quorum.cli.span import parse_span
     from quorum.connectors.store.protocol import place_of
     from quorum.replay.sweep import Sources, settings_of
+    from quorum.research.sweeping import PAGE, run_sweep
+    from quorum.storage.book.files import archive_of, build_book, read_settings
+    from quorum.storage.span import parse_span
 
     if _is_matrix(file):
         from quorum.cli.backtest.matrix import run_matrix
@@ -106,64 +103,13 @@ def _is_matrix(file: Path) -> bool:
     return isinstance(data, dict) and "books" in data
 
 
-def run_sweep(
-    data: dict[str, Any], path: Path, settings: Sequence[Setting], sources: Sources, folder: Path, workers: int
-) -> tuple[list[Outcome], Verdict]:
-    """Run a sweep with a progress bar, log its trials, judge its best row and write its folder.
-
-    `data` are the book's settings as the file `path` would contain them. After Ctrl-C, only finished outcomes count.
-    """
-    from quorum.cli.book.files import build_book
-    from quorum.cli.console import Bar
-    from quorum.replay.newfolder import NewFolder
-    from quorum.replay.sweep import sweep as outcomes_of
-    from quorum.replay.trials import record_trials
-    from quorum.reports.pages.sweep import Conclusion, write_sweep_page, write_table
-    from quorum.research.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
-    from quorum.research.luck.explain import LIMITS, explained
-
-    build = partial(build_book, path=path)
-    book = build(data)
-    if sources.cassette is not None:
-        _ask(data, settings, sources, build)
-    outcomes: list[Outcome] = []
-    running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)
-    bar = Bar()
-    task = bar.add_task("settings", total=len(settings))
-    with closing(running), suppress(KeyboardInterrupt), bar:
-        for outcome in running:
-            outcomes.append(outcome)
-            bar.update(task, advance=1)
-    record_trials(outcome.trial for outcome in outcomes)
-    choice = choice_of_sweep(book, outcomes)
-    verdict = choice.verdict() if choice else NO_RESULT
-    conclusion = Conclusion(verdict.sentence, verdict.caveats, list(explained(verdict)), LIMITS)
-    with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN)) as new:
-        write_choice(choice, new.path)
-        write_table(outcomes, new.path / TABLE)
-        write_sweep_page(book, outcomes, conclusion, new.path / PAGE)
-        new.publish()
-    return outcomes, verdict
-
-
-def _ask(data: dict[str, Any], settings: Sequence[Setting], sources: Sources, build: Build) -> None:
-    """Ask the models all questions without a recorded answer, before the replays start."""
-    from quorum.cli.asking import asking_progress, stopped_by_interrupt
-    from quorum.cli.backtest.progress import replay_progress
-    from quorum.replay.sweep import ask_models
-
-    stopping = threading.Event()
-    with stopped_by_interrupt(stopping.set), replay_progress() as on_progress, asking_progress() as on_asked:
-        ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
-
-
 def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
     """Print the verdict, the best settings, the settings without effect, and the failures."""
     from rich.box import SIMPLE
     from rich.table import Table
 
-    from quorum.cli.console import Console
-    from quorum.replay.formats import short_labels
+    from quorum.console import Console
+    from quorum.formats import short_labels
     from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]

@@ -9,21 +9,21 @@ from tempfile import TemporaryDirectory
 import typer
 from msgspec.structs import replace
 
-from quorum.cli.asking import INTERRUPTED
 from quorum.cli.backtest.compare import print_comparison
-from quorum.cli.backtest.progress import run_with_progress
-from quorum.cli.book.overrides import assignments
-from quorum.cli.output import print_json
+from quorum.collector import gc_paused
 from quorum.connectors.files.code import read_code
 from quorum.connectors.store.protocol import place_of
-from quorum.replay.collector import gc_paused
+from quorum.interrupt import INTERRUPTED
+from quorum.output import print_json
 from quorum.replay.difference.changes import Change, changed_book, one_of
 from quorum.replay.difference.comparison import compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
+from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.storage.book.overrides import assignments
 from quorum.strategies.runtime import UntrustedError, check_code
 
 

@@ -59,7 +59,7 @@ def why(
         _explain_id(ctx, target, *_place(run, lake, live, cassette, archive), run, as_json)
         return
     from quorum.cli.backtest.why_not import answer, lines
-    from quorum.cli.span import parse_span
+    from quorum.storage.span import parse_span
 
     refuse_options(ctx, "a book", "cassette")
     found = answer(target, *parse_span(since, at, ("--from", "--at")), archive, overrides, each=each)
@@ -98,7 +98,7 @@ def _write(found: msgspec.Struct, as_json: bool, lines: Iterator[str]) -> None:
 
 
 def _run(run: Path) -> Path:
-    from quorum.replay.rundir import open_run
+    from quorum.storage.rundir import open_run
 
     return open_run(run).root
 

@@ -10,14 +10,14 @@ from tempfile import TemporaryDirectory
 
 import typer
 
-from quorum.replay.formats import moment
-from quorum.replay.rundir import BOOK
+from quorum.formats import moment
 from quorum.reports.timeline.misses import Miss
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.why_not import WhyNot, why_not
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, BookError, QuorumError
+from quorum.storage.rundir import BOOK
 
 
 def answer(
@@ -46,11 +46,11 @@ def answer(
 
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
-    from quorum.cli.asking import INTERRUPTED
-    from quorum.cli.backtest.progress import run_with_progress
-    from quorum.cli.book.files import archive_of, load_book
+    from quorum.interrupt import INTERRUPTED
+    from quorum.replay.progress import run_with_progress
     from quorum.replay.run import Run
     from quorum.replay.settings import Settings
+    from quorum.storage.book.files import archive_of, load_book
 
     book = load_book(path, overrides)
     if book.asks_outside:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from quorum.replay.formats import moment
+from quorum.formats import moment
 from quorum.reports.explain.evidence import Answer, Evidence, Signal
 from quorum.reports.explain.why import Call, Cited, Why
 from quorum.reports.timeline.describe import describe, describe_check, describe_neighbour, describe_route

@@ -41,10 +41,10 @@ def new(
 
     Example: quorum new mine.py --rule rsi_reversion
     """
-    from quorum.cli.book.files import build_book
-    from quorum.cli.book.fitting import fitted_to
-    from quorum.cli.book.starter import book_yaml, write_book
     from quorum.connectors.files.strictyaml import parse_yaml
+    from quorum.storage.book.files import build_book
+    from quorum.storage.book.fitting import fitted_to
+    from quorum.storage.book.starter import book_yaml, write_book
 
     if book.suffix == ".py":
         from quorum.cli.book.strategy import write_strategy

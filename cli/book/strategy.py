@@ -98,10 +98,10 @@ def check(
     from functools import partial
     from tempfile import TemporaryDirectory
 
-    from quorum.cli.book.files import archive_of, inspect_book, parse_settings
     from quorum.replay.check import check_book
     from quorum.replay.synthetic import Scenario, write_archive
     from quorum.schemas.book.model import model_of
+    from quorum.storage.book.files import archive_of, inspect_book, parse_settings
     from quorum.strategies.confined import confined
 
     is_alone = file.suffix == ".py"
@@ -136,7 +136,7 @@ def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Eve
     import numpy as np
 
     from quorum.agents.frame import Frame
-    from quorum.replay.archive.sources import open_archive
+    from quorum.storage.archive.sources import open_archive
 
     source, frames = open_archive(place, book, None, None), []
     for frame in source.frames():

@@ -78,9 +78,9 @@ def check(
 
 
 def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: ANN401 - the result of `read`
-    from quorum.cli.backtest.progress import fetch_progress
     from quorum.connectors.archive.held import archive_files
     from quorum.connectors.store.opening import open_store
+    from quorum.console import fetch_progress
 
     store = open_store(archive)
     with fetch_progress(what, sum(file.size for file in archive_files(store))) as progress:
@@ -90,8 +90,8 @@ def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: AN
 def _print_found(found: Found) -> None:
     from rich.table import Table
 
-    from quorum.cli.console import Console
     from quorum.connectors.inspection.coverage import series_name
+    from quorum.console import Console
 
     console = Console()
     table = Table("series", "rows", "found")
@@ -200,8 +200,8 @@ def _print_map(archive: str) -> None:
     """Print the map, or why there is none: a faulty file must not keep the findings from being printed."""
     from rich.text import Text
 
-    from quorum.cli.console import Console
     from quorum.connectors.inspection.coverage import cells, coverage, rows_in, series_name, shares
+    from quorum.console import Console
 
     console = Console()
     try:

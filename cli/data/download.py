@@ -60,12 +60,12 @@ def download(
     """
     import asyncio
 
-    from quorum.cli.backtest.progress import fetch_progress
-    from quorum.cli.span import parse_time
     from quorum.connectors.backfill.state import BackfillRequest
     from quorum.connectors.importers.settings import check_instrument, parse_interval
     from quorum.connectors.store.opening import open_store
+    from quorum.console import fetch_progress
     from quorum.schemas.base import NS_PER_MIN
+    from quorum.storage.span import parse_time
 
     now_ns = time.time_ns()
     since_ns, until_ns = parse_time(since), parse_time(until)
@@ -109,9 +109,9 @@ async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> 
 def _print(outcome: Outcome, request: BackfillRequest, into: str) -> None:
     from rich.table import Table
 
-    from quorum.cli.console import Console
     from quorum.connectors.backfill.spans import merged
     from quorum.connectors.importers.report import utc
+    from quorum.console import Console
 
     table = Table(title=f"{request.instrument}: {request.kind}", title_justify="left", show_header=False)
 

@@ -17,9 +17,9 @@ from quorum.schemas.errors import ArchiveError
 if TYPE_CHECKING:
     from rich.table import Table
 
-    from quorum.cli.console import Console
     from quorum.connectors.importers.report import Report
     from quorum.connectors.importers.settings import Settings
+    from quorum.console import Console
 
 INTERRUPTED = 130
 MAX_TABLES = 3
@@ -108,8 +108,8 @@ def import_(
     come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
     many rows or mix symbols, or if an option has no effect.
     """
-    from quorum.cli.span import parse_time
     from quorum.connectors.importers.settings import Settings, parse_interval
+    from quorum.storage.span import parse_time
 
     settings = Settings(
         kind=kind,
@@ -140,8 +140,8 @@ def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, as_
     """Import the files, and print each report as it is ready."""
     import msgspec
 
-    from quorum.cli.console import Console
     from quorum.connectors.importers.run import import_files
+    from quorum.console import Console
 
     console = Console(soft_wrap=True)
     files = _files(paths)
@@ -245,7 +245,7 @@ def _skew(text: str) -> int | Literal["auto"]:
 @contextmanager
 def _progress(paths: list[Path]) -> Iterator[Callable[[Path], Callable[[int], None]]]:
     """Draw a progress bar of bytes read, and yield a function that returns a file's progress callback."""
-    from quorum.cli.console import Bar
+    from quorum.console import Bar
 
     with Bar() as bar:
         total = sum(path.stat().st_size for path in paths if path.is_file())

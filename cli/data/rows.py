@@ -15,10 +15,10 @@ import pyarrow.parquet as pq
 from rich.table import Table
 from rich.text import Text
 
-from quorum.cli.console import Console
-from quorum.cli.output import data_output
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.query.database import Answer
+from quorum.console import Console
+from quorum.output import data_output
 from quorum.schemas.errors import ArchiveError
 
 CELL_CHARS = 120

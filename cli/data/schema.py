@@ -16,7 +16,7 @@ from typing import Annotated
 import typer
 
 from quorum.cli.options import refuse_options
-from quorum.cli.output import json_text
+from quorum.output import json_text
 from quorum.schemas.errors import ArchiveError, QuorumError, RefusedError
 
 FAILED = 1

@@ -11,9 +11,9 @@ from rich.table import Column, Table
 
 from quorum.agents.lessons.search import search
 from quorum.agents.lessons.status import LessonEvent, lessons_in
-from quorum.cli.console import Console
 from quorum.cli.lessons.sources import History
-from quorum.replay.formats import day
+from quorum.console import Console
+from quorum.formats import day
 from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
 from quorum.reports.timeline.describe import describe
 from quorum.schemas.base import NS_PER_DAY, Event

@@ -13,13 +13,10 @@ from msgspec.structs import replace
 
 from quorum.agents.lessons.search import Case
 from quorum.agents.lessons.status import Lesson
-from quorum.cli.asking import INTERRUPTED
-from quorum.cli.backtest.progress import run_with_progress
-from quorum.cli.book.files import archive_of, load_book
 from quorum.cli.cluster import cluster, loaded_registry, running_book
-from quorum.cli.span import parse_span
+from quorum.interrupt import INTERRUPTED
+from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run
-from quorum.replay.rundir import open_run
 from quorum.replay.settings import Settings
 from quorum.reports.pages.lessons import read_cases, read_lessons
 from quorum.schemas.base import Event
@@ -27,6 +24,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.lessons import LessonProposed
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.book.files import archive_of, load_book
+from quorum.storage.rundir import open_run
+from quorum.storage.span import parse_span
 
 
 class History(NamedTuple):

@@ -55,7 +55,7 @@ def apply(
 
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
-    from quorum.cli.book.files import load_book, trust_books
+    from quorum.storage.book.files import load_book, trust_books
 
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
@@ -103,7 +103,7 @@ def show(
     import msgspec
     import yaml
 
-    from quorum.cli.output import data_output
+    from quorum.output import data_output
     from quorum.schemas.book.code import with_code_as
     from quorum.strategies.library import library
 
@@ -143,7 +143,7 @@ def export(
 
     Example: quorum books export btc --out runs/live && quorum audit runs/live
     """
-    from quorum.replay.rundir import new_run
+    from quorum.storage.rundir import new_run
     from quorum.streams.kafka.lag import bounds_of
     from quorum.streams.kafka.settings import partition_of
     from quorum.streams.kafka.wire import PROGRESS

@@ -134,8 +134,7 @@ def run_roles(
     routes: Path | None = None,
 ) -> None:
     """Run these roles, and the one that `options` belong to, until a signal stops them. Applies `files` first."""
-    from quorum.cli.book.files import load_book
-    from quorum.streams.executor.shadow import shadow_of
+    from quorum.storage.book.files import load_book
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.denials import await_rights
@@ -144,6 +143,7 @@ def run_roles(
     from quorum.streams.monitoring import logs
     from quorum.streams.monitoring.health import Health, serve
     from quorum.streams.shutdown import stop_on_signal
+    from quorum.testkit.shadow import shadow_of
 
     tune_interpreter()
     books = [load_book(path, files.overrides) for path in files.paths] if files else []
@@ -186,8 +186,8 @@ def _apply(kafka: Kafka, registry: Registry, books: Sequence[Book], *, yes: bool
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
     from getpass import getuser
 
-    from quorum.cli.book.files import trust_books
     from quorum.cli.live.books import changes_of, confirm
+    from quorum.storage.book.files import trust_books
     from quorum.streams.ops.changes import request_changes
 
     running = {book.name for book in registry.books}

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
-from quorum.cli.output import print_json
+from quorum.output import print_json
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control, lessons
@@ -145,14 +145,14 @@ def _live_history(book: str, *, is_required: bool) -> History | None:
 def _run_history(folder: Path, *, is_required: bool) -> History | None:
     """Return a run's trades and lessons; None if its book did not learn, unless they are required."""
     from quorum.cli.lessons.sources import of_run
-    from quorum.replay.rundir import open_run
+    from quorum.storage.rundir import open_run
 
     return of_run(folder) if is_required or open_run(folder).book().lessons.learn else None
 
 
 def _undecided_texts(folder: Path) -> list[NewsFlagged]:
     """Return the texts of a run that nobody decided. Raises ArchiveError if the folder contains no run."""
-    from quorum.replay.rundir import RunDir
+    from quorum.storage.rundir import RunDir
     from quorum.streams.ops.overview import Overview
 
     overview = Overview()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.output import json_text
+from quorum.output import json_text
 
 if TYPE_CHECKING:
     from quorum.streams.ops.bookview import BookView
@@ -36,8 +36,8 @@ def status(
     from rich.live import Live
 
     from quorum.cli.cluster import cluster
-    from quorum.cli.console import Console
     from quorum.cli.live.status_table import table_of
+    from quorum.console import Console
     from quorum.streams.ops.overview import Watcher
 
     console = Console()

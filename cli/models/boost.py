@@ -44,16 +44,16 @@ def boost(
     """
     from msgspec.structs import replace
 
-    from quorum.cli.asking import INTERRUPTED
     from quorum.cli.backtest.replay import run_replay
-    from quorum.cli.book.files import archive_of, build_book, read_settings
-    from quorum.cli.console import Bar
-    from quorum.cli.span import parse_span
     from quorum.connectors.files.code import read_code, read_source
-    from quorum.replay.archive.sources import open_archive
+    from quorum.console import Bar
+    from quorum.interrupt import INTERRUPTED
     from quorum.replay.settings import Settings
     from quorum.research.learning.boost import train
     from quorum.schemas.base import NS_PER_S
+    from quorum.storage.archive.sources import open_archive
+    from quorum.storage.book.files import archive_of, build_book, read_settings
+    from quorum.storage.span import parse_span
     from quorum.strategies.model.features import FeatureRows
 
     code = read_source(out / RULE if (out / RULE).exists() else Path(train.__file__).with_name("rule.py"))
@@ -89,10 +89,10 @@ def _without_votes(settings: dict[str, Any]) -> dict[str, Any]:
 def _write(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:
     import msgspec
 
-    from quorum.replay.newfolder import NewFolder
     from quorum.research.learning.card import CARD, Card, file_sha256, training_software, write_card
     from quorum.research.learning.data.votes import round_trip_bps
     from quorum.schemas.base import NS_PER_S
+    from quorum.storage.newfolder import NewFolder
 
     cost_bps = max(round_trip_bps(book, each.id) for each in book.instruments)
     models = [{"since": each.since, "trees": each.trees} for each in periods]
@@ -131,8 +131,8 @@ def _print_periods(examples: Examples, periods: Sequence[Period]) -> None:
     from rich import box
     from rich.table import Column, Table
 
-    from quorum.cli.console import Console
-    from quorum.replay.formats import day
+    from quorum.console import Console
+    from quorum.formats import day
     from quorum.schemas.base import NS_PER_S
 
     headings = "trained on", "tested on", "right", "95 % interval", "always up"

@@ -44,11 +44,11 @@ def calibration(
     """
     import msgspec
 
-    from quorum.replay.log import NOT_AUDITABLE
-    from quorum.replay.rundir import RunDir
     from quorum.reports.measures.calibration import calibrations
     from quorum.reports.measures.scorecard import scorecard
     from quorum.schemas.events.accounting import OutcomeMeasured
+    from quorum.storage.log import NOT_AUDITABLE
+    from quorum.storage.rundir import RunDir
 
     read = [RunDir(run) for run in runs]
     for run in read:
@@ -72,7 +72,7 @@ def _print(found: dict[str, Calibration], card: list[Score]) -> None:
     from rich.table import Table
     from rich.text import Text
 
-    from quorum.cli.console import Console
+    from quorum.console import Console
     from quorum.reports.measures.scorecard import CAUTION, HEADINGS
     from quorum.schemas.events.accounting import VOTE_NAME
 

@@ -9,11 +9,11 @@ from shutil import copymode
 
 from ruamel.yaml import YAML
 
-from quorum.cli.book.files import build_book, load_book
 from quorum.connectors.files.strictyaml import read_yaml
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.research.learning.registry import Version
 from quorum.schemas.errors import BookError
+from quorum.storage.book.files import build_book, load_book
 
 
 def add_candidate(path: Path, version: Version, seat: str) -> None:

@@ -40,7 +40,7 @@ def listed(
 
     Example: quorum models list smol-3fa9c2d1
     """
-    from quorum.cli.book.files import inspect_book
+    from quorum.storage.book.files import inspect_book
 
     if Path(which).suffix in (".yaml", ".yml", ".json") or Path(which).is_file():
         refuse_options(ctx, "a book", "registry")
@@ -90,7 +90,7 @@ def try_each(
 
     Example: quorum models test examples/btc.yaml --model words
     """
-    from quorum.cli.book.files import inspect_book
+    from quorum.storage.book.files import inspect_book
 
     read = inspect_book(book, overrides)
     names = _selected_models(read, model)

@@ -45,8 +45,8 @@ def export(
 
     Example: quorum models dataset runs/btc --out data/btc --format openai --only correct
     """
-    from quorum.cli.span import parse_time
     from quorum.reports.explain.dataset import export as write
+    from quorum.storage.span import parse_time
 
     if share is not None and split_at is not None:
         raise ArchiveError("use --validation-share or --split-at, not both")

@@ -55,7 +55,7 @@ def evaluate_and_print(
     """Measure the first model beside the others, with a progress bar."""
     import msgspec
 
-    from quorum.cli.console import Bar
+    from quorum.console import Bar
     from quorum.research.learning.evaluation.evaluate import evaluate as measure
 
     with Bar() as bar:

@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.span import parse_span, parse_time
 from quorum.schemas.errors import BookError
+from quorum.storage.span import parse_span, parse_time
 
 MS_PER_MIN = 60_000
 WEEK_MIN = 7 * 24 * 60
@@ -40,8 +40,8 @@ def data(
 
     Example: quorum models train data runs/btc --out runs/examples
     """
-    from quorum.cli.console import Bar
-    from quorum.replay import formats
+    from quorum import formats
+    from quorum.console import Bar
     from quorum.research.learning.data.build import Recipe, build_examples
     from quorum.research.learning.data.examples import KINDS, SPLITS
 

@@ -116,7 +116,7 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
 
 def train_and_print(base: str, data: Path, out: Path, settings: Settings, threads: int | None) -> bool:
     """Train a model with a progress bar. Return whether it has a card."""
-    from quorum.cli.console import Bar
+    from quorum.console import Bar
     from quorum.research.learning.lora.curves import CURVES
     from quorum.research.learning.lora.loop import Progress
     from quorum.research.learning.lora.serving import MERGED

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.asking import asking_progress, exit_if_unanswered, print_estimate, stopped_by_interrupt
+from quorum.cli.asking import exit_if_unanswered, print_estimate
 from quorum.cli.options import Archive, AsJson, End, Overrides, Start
-from quorum.cli.output import print_json
-from quorum.cli.span import parse_span, parse_time
+from quorum.interrupt import stopped_by_interrupt
+from quorum.output import print_json
 from quorum.schemas.errors import BookError
+from quorum.storage.span import parse_span, parse_time
 
 if TYPE_CHECKING:
     from quorum.research.recall.conclusion import Conclusion
@@ -46,15 +47,15 @@ def memory_test(
 
     Example: quorum models memory-test my.yaml --cutoff claude=2025-08-01 --cassette cassettes/my --estimate
     """
-    from quorum.cli.backtest.progress import replay_progress
-    from quorum.cli.book.files import archive_of, load_book
+    from quorum.collector import gc_paused
     from quorum.replay.cassette.find import Span
-    from quorum.replay.collector import gc_paused
+    from quorum.replay.progress import asking_progress, replay_progress
     from quorum.research.recall import asking
     from quorum.research.recall.arms import Design, plan_of
     from quorum.research.recall.conclusion import conclude
     from quorum.research.recall.history import read_history
     from quorum.research.recall.measure import measure
+    from quorum.storage.book.files import archive_of, load_book
 
     read = load_book(book, overrides)
     cutoffs = _cutoffs(read, cutoff)
@@ -102,7 +103,7 @@ def _print(conclusions: list[Conclusion], horizon_min: int) -> None:
     from rich import box
     from rich.table import Table
 
-    from quorum.cli.console import Console
+    from quorum.console import Console
 
     console = Console()
     for each in conclusions:

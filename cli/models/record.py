@@ -9,8 +9,9 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.asking import asking_progress, exit_if_unanswered, print_estimate, stopped_by_interrupt
+from quorum.cli.asking import exit_if_unanswered, print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start
+from quorum.interrupt import stopped_by_interrupt
 from quorum.schemas.errors import BookError
 
 
@@ -34,13 +35,13 @@ def record(
 
     Example: quorum models record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
-    from quorum.cli.backtest.progress import replay_progress
-    from quorum.cli.book.files import archive_of, load_book
-    from quorum.cli.span import parse_span
+    from quorum.collector import gc_paused
     from quorum.replay.cassette.find import Span, asked_outside, record_span
     from quorum.replay.cassette.find import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
-    from quorum.replay.collector import gc_paused
+    from quorum.replay.progress import asking_progress, replay_progress
+    from quorum.storage.book.files import archive_of, load_book
+    from quorum.storage.span import parse_span
 
     read = load_book(book, overrides)
     if not asked_outside(read):

@@ -37,7 +37,7 @@ def add_version(
 
 def print_versions(registry: Path) -> None:
     """Print the versions, oldest first, and check their digests."""
-    from quorum.replay.formats import day
+    from quorum.formats import day
     from quorum.research.learning.registry import names, version
 
     for name in names(registry):
@@ -49,7 +49,7 @@ def print_versions(registry: Path) -> None:
 
 def print_version(registry: Path, name: str) -> None:
     """Print a version's digest, data, code, seed and metrics."""
-    from quorum.replay.formats import moment
+    from quorum.formats import moment
     from quorum.research.learning.registry import version
 
     card = version(registry, name).card
@@ -99,7 +99,7 @@ def status(
     Example: quorum models status btc
     """
     from quorum.cli.lessons.sources import is_path
-    from quorum.cli.output import print_json
+    from quorum.output import print_json
 
     if not is_path(book) and Path(book).is_dir():
         sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
@@ -113,8 +113,8 @@ def status(
 
 
 def _of_run(folder: Path) -> list[Status]:
-    from quorum.replay.rundir import open_run
     from quorum.reports.pages.rollout import read_candidates
+    from quorum.storage.rundir import open_run
 
     run = open_run(folder)
     return [each.status for each in read_candidates(run, run.book())]

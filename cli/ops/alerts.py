@@ -41,8 +41,8 @@ def alerts(
 def _show_routes(path: Path, book: str) -> None:
     from rich.table import Table
 
-    from quorum.cli.console import Console
     from quorum.connectors.alerts.routes import load_routes
+    from quorum.console import Console
     from quorum.schemas.events.notices import NoticeKind, Severity
     from quorum.streams.alerts.outbox import notice_of
 

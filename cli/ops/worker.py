@@ -98,7 +98,7 @@ def worker(
     elif role == "archiver":
         run_roles((), name, port, host, start, ArchiverOptions(lake, every_s, _known(topics or [])))
     elif venue:
-        from quorum.cli.book.files import inspect_book
+        from quorum.storage.book.files import inspect_book
 
         account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
         execute(inspect_book(Path(subject), overrides), account, name, port, host)
@@ -128,7 +128,7 @@ def _check_options(role: str, subject: str, feeds: Path | None, lake: str, topic
 
 def _trust(path: Path, overrides: list[str], role: str) -> None:
     """Trust the Python files of the book that was given to a worker."""
-    from quorum.cli.book.files import load_book, trust_books
+    from quorum.storage.book.files import load_book, trust_books
 
     book = load_book(path, overrides)
     if role == "executor" and book.accounts:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Annotated, Self
 import typer
 
 from quorum.cli.options import Overrides, refuse_options
-from quorum.cli.output import json_text
+from quorum.output import json_text
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ def conformance(
 
     Example: quorum venue conformance examples/btc.yaml --run "quorum ops worker executor"
     """
-    from quorum.cli.book.files import load_book
+    from quorum.storage.book.files import load_book
     from quorum.testkit.conformance.player import Settings
     from quorum.testkit.conformance.requirements import judge
     from quorum.testkit.conformance.script import play
@@ -189,7 +189,7 @@ def print_findings(findings: Sequence[Finding]) -> None:
     from rich.table import Table
     from rich.text import Text
 
-    from quorum.cli.console import Console
+    from quorum.console import Console
     from quorum.streams.monitoring.logs import printable
 
     styles = {"kept": "green", "broken": "bold red", "not shown": "yellow"}

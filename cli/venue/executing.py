@@ -29,7 +29,6 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     """Run the executor of one account until a signal stops it."""
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
-    from quorum.streams.executor.shadow import run_shadow
     from quorum.streams.executor.worker import VenueExecutor, require_safe
     from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.kafka.admin import create_topics
@@ -38,6 +37,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     from quorum.streams.monitoring import logs
     from quorum.streams.monitoring.health import Health, serve
     from quorum.streams.shutdown import stop_on_signal
+    from quorum.testkit.shadow import run_shadow
 
     name = chosen(book, options.venue)
     credentials, kafka = credentials_of(book.accounts[name]), kafka_from()

@@ -36,9 +36,9 @@ def check(
 
     Example: quorum venue check real.yaml
     """
-    from quorum.cli.book.files import inspect_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
+    from quorum.storage.book.files import inspect_book
     from quorum.streams.executor.checks import check_access, check_holdings, check_instrument
 
     book = inspect_book(path, overrides)
@@ -70,9 +70,9 @@ def reconcile(
     """
     from quorum.agents.executor.core import restore
     from quorum.agents.executor.reconcile import unprotected
-    from quorum.cli.book.files import inspect_book
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
+    from quorum.storage.book.files import inspect_book
     from quorum.streams.executor.checks import disagreement
     from quorum.streams.executor.driver import compare
     from quorum.streams.executor.topics import history

@@ -12,14 +12,14 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.replay.archive.sources import Input
-from quorum.replay.cassette.gateway import Coverage
-from quorum.replay.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS
+from quorum.reports.measures.answers import Coverage
 from quorum.reports.measures.prices import PriceSampler
 from quorum.reports.pages.earnings import with_kept_earnings
 from quorum.reports.pages.outputs import finish
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError
+from quorum.storage.archive.sources import Input
+from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS
 
 MADE = (SUMMARY, "trades.csv", "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""

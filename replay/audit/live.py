@@ -21,8 +21,6 @@ from quorum.agents.series.evaluate import Runtime
 from quorum.connectors.files.unpacking import file_lines
 from quorum.replay.audit.log import Audited, CheckedLog
 from quorum.replay.audit.predictions import trusted_predictions
-from quorum.replay.log import DERIVED_TOPICS, JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -31,6 +29,8 @@ from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, Refu
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL
+from quorum.storage.rundir import RunDir
 
 MAX_STATE_BYTES = 64 << 20
 """Maximum size of a book's unpacked state. A state with a thousand orders has 1 MB."""

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from quorum.agents.frame import Frame
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.schemas.events.predictions import PositionPredicted, Prediction, PredictionFailed
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 from quorum.strategies.model.predictor import LATENCY_NS
 
 

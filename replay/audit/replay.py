@@ -24,7 +24,6 @@ from quorum.replay.engine import ARCHIVED
 from quorum.replay.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.replay.replayed import Replayed
 from quorum.replay.run import run_facts
-from quorum.replay.rundir import EARNINGS, RunDir
 from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -42,6 +41,11 @@ from quorum.schemas.events.execution import (
 )
 from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.sources import archived_inputs, open_archive
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
+from quorum.storage.replayed import Replayed
+from quorum.storage.rundir import EARNINGS, RunDir
 
 FILLS = (OrderAccepted, OrderRejected, OrderFilled, OrderCanceled, OrderExpired, FundingPaid, PositionAdjusted)
 

@@ -13,17 +13,17 @@ from pathlib import Path
 
 from quorum.connectors.files.code import read_code
 from quorum.connectors.store.protocol import place_of
-from quorum.replay.archive.files import Place
 from quorum.replay.audit.live import audit_live
 from quorum.replay.audit.log import Audited
 from quorum.replay.audit.replay import Repeated
-from quorum.replay.log import JOURNAL, NOT_AUDITABLE
-from quorum.replay.replayed import Replayed
-from quorum.replay.rundir import BOOK, RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.storage.archive.files import Place
+from quorum.storage.log import JOURNAL, NOT_AUDITABLE
+from quorum.storage.replayed import Replayed
+from quorum.storage.rundir import BOOK, RunDir
 from quorum.strategies.runtime import for_audit
 
 

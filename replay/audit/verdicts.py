@@ -15,15 +15,16 @@ from msgspec.structs import replace
 
 from quorum.connectors.store.protocol import place_of
 from quorum.connectors.voters import offline_voters
-from quorum.replay.archive.files import Place
-from quorum.replay.cassette.gateway import Coverage, ReplayGateway, as_answer_to, failed, load_asked, parameters_of
+from quorum.replay.cassette.gateway import ReplayGateway, as_answer_to, failed, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
-from quorum.replay.log import JOURNAL, log_sha256_of
-from quorum.replay.replayed import Replayed
-from quorum.replay.rundir import REPLAYED, RunDir
+from quorum.reports.measures.answers import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.storage.archive.files import Place
+from quorum.storage.log import JOURNAL, log_sha256_of
+from quorum.storage.replayed import Replayed
+from quorum.storage.rundir import REPLAYED, RunDir
 
 NEVER_MS = 10 * 365 * 86_400_000
 """Latency of an answer that would have arrived after the end of the run."""

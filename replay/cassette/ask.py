@@ -26,11 +26,11 @@ from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget
 from quorum.connectors.models.prices import price_of, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import Failure, Voter
-from quorum.replay.cassette.files import CassetteWriter, RunMark, read_entries
-from quorum.replay.cassette.gateway import Asked, answered, failed, in_words, parameters_of
+from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_of
 from quorum.replay.cassette.queue import ModelQueue
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
+from quorum.reports.measures.answers import in_words
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import check
@@ -43,6 +43,7 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     VerdictRequested,
 )
+from quorum.storage.cassette import CassetteWriter, RunMark, read_entries
 
 Call = ModelCallStarted | ModelCallEnded
 ModelClients = Callable[[Book, Budget, Callable[[Call], None], Callable[[], int]], Mapping[str, Voter]]

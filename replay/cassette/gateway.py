@@ -13,16 +13,16 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Literal
 
-import msgspec
 from msgspec.structs import replace
 
 from quorum.connectors.voters import Answer, Failure, Voter
-from quorum.replay.cassette.files import read_cassette
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict, verdicts_of
+from quorum.reports.measures.answers import Coverage
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.verdicts import NOTHING, FailReason, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.storage.cassette import read_cassette
 
 Sourced = tuple[Verdict, Literal["recorded", "asked", "unanswered"]]
 """A verdict, and the field of `Coverage` that counts it."""
@@ -30,30 +30,6 @@ Sourced = tuple[Verdict, Literal["recorded", "asked", "unanswered"]]
 
 class NotRecordedError(QuorumError):
     """An outside model has no recorded answer to a question, and the book is set to ask it."""
-
-
-class Coverage(msgspec.Struct, kw_only=True):
-    """How one model's requests were answered. `recorded`, `asked` and `unanswered` add up to `requests`."""
-
-    requests: int = 0
-    recorded: int = 0
-    asked: int = 0
-    """Requests answered by an offline voter, or by a model that was asked for this run."""
-    unanswered: int = 0
-    over_budget: int = 0
-    """Unanswered requests that exceeded the budget."""
-    failed: dict[str, int] = {}
-    """Requests without a vote, by reason: the unanswered ones, and those whose answer was a refusal or invalid."""
-    late: int = 0
-    """Votes that came after their question's deadline, and so did not count."""
-    first_failure: str = ""
-    """Detail of the first failure that has one."""
-    calls: int = 0
-    """Model calls made for this run. A question may take two calls, and one call may answer several equal questions."""
-    cost_usd: Decimal = NOTHING
-    """Cost of the calls made for this run."""
-    recorded_cost_usd: Decimal = NOTHING
-    """Cost of the recorded answers at the time when they were recorded."""
 
 
 class Asked:
@@ -186,11 +162,6 @@ class ReplayGateway:
         return BookError(
             f"book {self._book.name}: analysts.models names {model!r}, which is not under models ({known}); add it"
         )
-
-
-def in_words(reason: str, detail: str = "") -> str:
-    """Describe a failure."""
-    return f"{reason.replace('_', ' ')}{f': {detail}' if detail else ''}"
 
 
 def parameters_of(book: Book) -> dict[str, str]:

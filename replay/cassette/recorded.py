@@ -15,15 +15,15 @@ import msgspec
 
 from quorum.connectors.files.plain import check_plain
 from quorum.connectors.files.unpacking import file_lines
-from quorum.replay.archive.ahead import prefetch
-from quorum.replay.archive.files import EVERYTHING, Place, tables
-from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.locate import find_files
-from quorum.replay.cassette.files import is_cassette, read_cassette
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.storage.archive.ahead import prefetch
+from quorum.storage.archive.files import EVERYTHING, Place, tables
+from quorum.storage.archive.listing import ALWAYS
+from quorum.storage.archive.locate import find_files
+from quorum.storage.cassette import is_cassette, read_cassette
 
 Verdict: TypeAlias = VerdictGiven | VerdictFailed
 Key = tuple[str, str, str]

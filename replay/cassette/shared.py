@@ -12,12 +12,12 @@ import msgspec
 
 from quorum.agents.analysts import instruction_of
 from quorum.connectors.voters import offline_voters
-from quorum.replay.archive.files import Place
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.replay.cassette.voters import check_voters
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.storage.archive.files import Place
 
 MAX_KEPT_VERDICTS = 300_000
 """Number of verdicts, of 1 to 2 kB each, that are kept besides those that the current run uses."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorum.replay.archive.files import Place
-from quorum.replay.rundir import BOOK, RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.storage.archive.files import Place
+from quorum.storage.rundir import BOOK, RunDir
 
 
 def check_voters(run: Place | None, book: Book) -> list[str]:

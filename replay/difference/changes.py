@@ -17,12 +17,11 @@ from quorum.agents.own_rule import rule_in
 from quorum.agents.series.graph import settings_of
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
-from quorum.replay.sweep import Scalar
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, Reset
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
-from quorum.schemas.book.parse import parse_book, with_values
+from quorum.schemas.book.parse import Scalar, parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerAction
 from quorum.schemas.jsonschema import field_doc

@@ -14,8 +14,8 @@ from contextlib import suppress
 from subprocess import PIPE
 from typing import TypeVar
 
+from quorum.collector import gc_paused
 from quorum.importpath import safe_variables
-from quorum.replay.collector import gc_paused
 from quorum.schemas.errors import QuorumError
 from quorum.strategies.confined import limit
 

@@ -12,8 +12,6 @@ import msgspec
 import numpy as np
 
 from quorum.replay.difference.align import Difference, align, consequences
-from quorum.replay.log import DECISION_TOPICS, DECISIONS, JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.reports.pages.compare import Compared, Finished, compare
 from quorum.reports.pages.figures import downsample
 from quorum.schemas.base import Event
@@ -22,6 +20,8 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.log import DECISION_TOPICS, DECISIONS, JOURNAL
+from quorum.storage.rundir import RunDir
 
 PAGE = 50
 MAX_CONSEQUENCES = 50

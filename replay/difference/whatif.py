@@ -12,15 +12,15 @@ from pathlib import Path
 import msgspec
 
 from quorum.connectors.store.protocol import S3_PREFIX
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
-from quorum.replay.replayed import Replayed, local_places
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, QuorumError
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.replayed import Replayed, local_places
 
 FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"
 

@@ -18,10 +18,9 @@ from quorum.agents.rules.order import NOT_RESTING
 from quorum.replay.exchange.matching import Seen, Working, empty_seen
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import PASSED, OrderRequested
 
 NOTHING_TO_CLOSE = "no position left to close"
-PASSED = "the price has passed its stop or target"
 AT_LIMIT = "the position would be worth more than max_notional"
 
 

@@ -19,13 +19,13 @@ import msgspec
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.mask.question import BASE, masked_close, scaled
 from quorum.connectors.models.prompts import Rendered, render, sent_sha256
-from quorum.replay.log import JOURNAL, log_sha256_of
-from quorum.replay.newfolder import WRITING, NewFolder
-from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.storage.log import JOURNAL, log_sha256_of
+from quorum.storage.newfolder import WRITING, NewFolder
+from quorum.storage.rundir import RunDir
 
 TRAIN, VALIDATION, MANIFEST = "train.jsonl", "validation.jsonl", "manifest.json"
 BEDROCK_VERSION = "bedrock-conversation-2024"

@@ -12,13 +12,13 @@ from typing import get_args
 
 import msgspec
 
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
 from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, forced_by
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 
 Answer = VerdictGiven | VerdictFailed
 Signal = ConsensusReached | ConsensusFailed

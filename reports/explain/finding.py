@@ -12,14 +12,14 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from quorum.replay.cassette.files import SUFFIX, is_cassette, read_cassette
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, RefusedError, StoreError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.storage.cassette import SUFFIX, is_cassette, read_cassette
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 
 E = TypeVar("E", bound=Event)
 Marks = Collection[bytes]

@@ -16,8 +16,6 @@ from msgspec.structs import replace
 from quorum.agents.analysts import digest_of
 from quorum.connectors.models.prompts import Rendered, render, sent_sha256
 from quorum.connectors.models.provider import corrected
-from quorum.replay.archive.locate import find_files
-from quorum.replay.archive.sources import Archive
 from quorum.reports.explain.evidence import Answer, Signal
 from quorum.reports.explain.finding import Finder, Span, id_prefix_mark, mark_of
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -38,6 +36,8 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     VerdictRequested,
 )
+from quorum.storage.archive.locate import find_files
+from quorum.storage.archive.sources import Archive
 
 LISTED = 5
 """Maximum number of ids in a message."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.replay.archive.sources import Archive
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.storage.archive.sources import Archive
 
 READS_PRICES = "trend"
 """The only kind of voter that needs no text, except for a provider's models, which are shown prices and texts."""

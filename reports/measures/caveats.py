@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from quorum import formats
 from quorum.agents.own_rule import HOW_TO_AMEND
-from quorum.replay import formats
 from quorum.reports.measures.decisions import QuestionRecord
 from quorum.reports.measures.marks import Marks
 from quorum.reports.measures.standstill import TradingWatch

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from quorum.replay.sweep import Outcome
+from quorum.reports.measures.outcome import Outcome
 
 HOW_RANKED = "Ranked by end equity; a run that stopped trading early, or never traded, ranks below all others."
 _FIGURES = ("orders", "fills", "breakers", "fees", "end_equity", "metrics")

@@ -15,8 +15,6 @@ import msgspec
 from quorum.agents.consensus import takes_side
 from quorum.agents.rules.money import plain, quantize
 from quorum.agents.rules.sizing import SCALINGS
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.calibration import Calibration
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.events.control import (
@@ -50,6 +48,8 @@ from quorum.schemas.events.lessons import LessonApproved, LessonDismissed
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 
 LISTED = 100
 """Maximum length of each list; the first entries are kept."""

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import msgspec
 
+from quorum import formats
 from quorum.agents.rules.money import ZERO
-from quorum.replay import formats
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

@@ -9,8 +9,9 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 from math import fsum, isfinite, sqrt
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
+from quorum.formats import Unit
 from quorum.reports.measures.curves import Curve, deepest_drawdown
 from quorum.reports.measures.trades import Activity
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -25,8 +26,6 @@ NEGLIGIBLE = 1e-12
 CONVENTION = "the convention of trading platforms' reports"
 NO_TRADES = "no round trip was closed"
 NO_VARIANCE = f"there are fewer than {MIN_RETURNS} daily returns or no variance, or trading stopped early"
-
-Unit = Literal["%", "ratio", "days", "money", "count", "s", "x"]
 
 
 class Metric(NamedTuple):

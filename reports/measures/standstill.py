@@ -14,9 +14,6 @@ import msgspec
 
 from quorum.agents.own_rule import NOT_AMENDED, NOT_SHORTABLE
 from quorum.agents.rules.sizing import When, proposed_again
-from quorum.replay.exchange.holdings import PASSED
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.derivatives import DerivativesWatch
 from quorum.reports.measures.markets.holdings import Holdings
 from quorum.reports.measures.trades import iso
@@ -32,8 +29,10 @@ from quorum.schemas.events.decisions import (
     TradeApproved,
     TradeRejected,
 )
-from quorum.schemas.events.execution import OrderCanceled, OrderExpired
+from quorum.schemas.events.execution import PASSED, OrderCanceled, OrderExpired
 from quorum.schemas.events.operations import AlertRaised
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 
 IDLE_SHARE = 0.1
 """Share of a run, at its end, that refusals must last for the book to count as stopped by them."""

@@ -14,14 +14,14 @@ import numpy as np
 
 from quorum.agents.frame import Floats
 from quorum.agents.rules.money import ZERO, exact
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import Prices, RunDir
 from quorum.reports.measures.stops import StopCosts, StopLedger
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import Prices, RunDir
 
 EQUITY_STEP = Decimal("0.00000001")
 

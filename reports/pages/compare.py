@@ -11,9 +11,8 @@ import msgspec
 
 from quorum.agents.rules.changes import differences
 from quorum.agents.rules.money import CONTEXT
-from quorum.replay.cassette.gateway import Coverage
-from quorum.replay.rundir import SUMMARY, RunDir, open_run
 from quorum.reports.explain.evidence import shorten
+from quorum.reports.measures.answers import Coverage
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.reports.measures.trades import parse_iso
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
@@ -21,6 +20,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.rundir import SUMMARY, RunDir, open_run
 
 METRICS = {metric.name: metric for metric in (*CURVE_METRICS, *ACTIVITY_METRICS)}
 VALUE_CHARS = 100

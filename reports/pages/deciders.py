@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from quorum.replay.cassette.gateway import Coverage, in_words
+from quorum.reports.measures.answers import Coverage, in_words
 from quorum.reports.measures.decisions import ModelRecord, QuestionRecord
 from quorum.schemas.book.book import Book
 

@@ -13,13 +13,13 @@ from typing import Literal
 
 import msgspec
 
+from quorum import formats
 from quorum.agents.rules.money import CONTEXT
-from quorum.replay import formats
-from quorum.replay.newfolder import NewFolder
-from quorum.replay.rundir import EARNINGS, REPORT
 from quorum.reports.pages.page import FEW_DAYS, templates, without_section
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import DivergedError
+from quorum.storage.newfolder import NewFolder
+from quorum.storage.rundir import EARNINGS, REPORT
 
 HEADINGS = ("Voter", "Share", "Bill, USD", "Net", "95 % interval", "Last to join")
 ORDER_HEADINGS = ("Placed, UTC", "Instrument", "Order", "Filled without", "Filled with", "Order id")

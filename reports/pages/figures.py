@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from quorum.agents.frame import Floats, Ints
-from quorum.replay.formats import percent, price, short_id, signed, span
+from quorum.formats import percent, price, short_id, signed, span
 from quorum.reports.measures.calibration import Calibration
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.trades import RoundTrip

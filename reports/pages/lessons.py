@@ -11,14 +11,14 @@ import msgspec
 from quorum.agents.lessons.conditions import case_of
 from quorum.agents.lessons.search import Case
 from quorum.agents.lessons.status import LESSON_EVENTS, Lesson, lessons_in
-from quorum.replay.formats import day, percent
-from quorum.replay.rundir import RunDir
+from quorum.formats import day, percent
 from quorum.reports.measures.intervals import wilson
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import known_conditions, name_of
 from quorum.schemas.events.lessons import LessonProposed, Sample
 from quorum.schemas.events.trades import TradeClosed
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.rundir import RunDir
 
 CHANCE = (
     "Returns are net of fees; times are those of the entry's proposal, in UTC. One interval in twenty misses by chance,"

@@ -13,12 +13,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.agents.rules.money import CONTEXT
-from quorum.replay.rundir import TRIPS, RunDir
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.pages.page import write_report
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
 from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, fill_rows, round_trip_rows, write_csv
 from quorum.schemas.codec import encode
+from quorum.storage.rundir import TRIPS, RunDir
 
 
 def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True) -> Summary:

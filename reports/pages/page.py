@@ -22,8 +22,7 @@ from jinja2 import BytecodeCache, Environment, PackageLoader, StrictUndefined
 from jinja2.bccache import Bucket
 from markupsafe import Markup
 
-from quorum.replay import formats
-from quorum.replay.log import JOURNAL
+from quorum import formats
 from quorum.reports.explain.evidence import Evidence, gather
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
@@ -40,6 +39,7 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart
+from quorum.storage.log import JOURNAL
 
 TEMPLATES = Path(__file__).parent / "templates"
 PLOTLY_PLACE = Markup("<plotly.js>")

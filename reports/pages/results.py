@@ -7,9 +7,6 @@ from typing import NamedTuple, cast
 import msgspec
 
 from quorum.agents.frame import Floats
-from quorum.replay.log import JOURNAL, LogMode
-from quorum.replay.rundir import Prices, RunDir
-from quorum.replay.trials import Trial, trial_of
 from quorum.reports.explain.evidence import Reasons
 from quorum.reports.measures.calibration import calibrations
 from quorum.reports.measures.caveats import cold_start, debt_caveats, of_lake, of_trading
@@ -38,6 +35,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged
 from quorum.schemas.events.control import ClockTicked
+from quorum.storage.log import JOURNAL, LogMode
+from quorum.storage.rundir import Prices, RunDir
+from quorum.storage.trials import Trial, trial_of
 
 Values = dict[str, float | None]
 NO_EVENT = "the run read no events, so there is nothing to report"

@@ -8,12 +8,12 @@ import msgspec
 
 from quorum.agents.rollout.agent import successor_of
 from quorum.agents.rollout.record import TrackRecord, accuracy_of
-from quorum.replay.formats import moment
-from quorum.replay.rundir import RunDir
+from quorum.formats import moment
 from quorum.reports.timeline.describe import STAGES, describe
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Stage, Standing
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.rundir import RunDir
 
 WIDTH, HEIGHT = 600, 200
 

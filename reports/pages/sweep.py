@@ -13,11 +13,12 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
-from quorum.replay.sweep import Outcome, Scalar
 from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 from quorum.reports.measures.metrics import CURVE_METRICS
+from quorum.reports.measures.outcome import Outcome
 from quorum.reports.pages.page import write_page
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import Scalar
 
 FIGURES = ("orders", "fills", "breakers", "fees", "end_equity")
 MAX_ROWS = 500

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from quorum.connectors.models.prompts import render
-from quorum.replay.log import DERIVED_TOPICS
 from quorum.reports.timeline.describe import describe
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.log import DERIVED_TOPICS
 
 MAX_STEPS = 300
 MAX_SEARCHED = 500

@@ -8,7 +8,7 @@ from typing import Any
 
 from quorum.agents.consensus import takes_side
 from quorum.agents.rollout.record import accuracy_of
-from quorum.replay.formats import moment, number, percent, price, signed, span
+from quorum.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
 from quorum.schemas.book.lessons import name_of

@@ -17,12 +17,8 @@ import numpy as np
 from quorum.agents.agent import NEVER
 from quorum.agents.features import bars_needed
 from quorum.agents.frame import TRADE, WIDTH, Frame, Ints
+from quorum.collector import gc_paused
 from quorum.connectors.archive.folders import MARKET_KINDS
-from quorum.replay.archive.sources import Input, open_archive
-from quorum.replay.collector import gc_paused
-from quorum.replay.log import DERIVED_TOPICS, JOURNAL, matches_sums
-from quorum.replay.replayed import Replayed, local_places
-from quorum.replay.rundir import SUMMARY, RunDir
 from quorum.reports.timeline.timeline import Timeline, seq_of
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -32,6 +28,10 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.verdicts import PromptPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
+from quorum.storage.archive.sources import Input, open_archive
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL, matches_sums
+from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.rundir import SUMMARY, RunDir
 
 MAX_MARKET_EVENTS = 10_000_000
 """Most market events that are held in memory, at about 100 bytes each."""

@@ -16,7 +16,6 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from quorum.agents.frame import Frame, Ints
-from quorum.replay.log import DERIVED_TOPICS
 from quorum.reports.timeline.market import Market
 from quorum.reports.timeline.projection import Projection, decoded_book
 from quorum.reports.timeline.state import BookState
@@ -31,6 +30,7 @@ from quorum.schemas.events.predictions import PositionPredicted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.log import DERIVED_TOPICS
 
 E = TypeVar("E", bound=Event)
 CHECKPOINT_EVENTS = 256

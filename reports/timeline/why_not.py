@@ -10,7 +10,7 @@ import msgspec
 from quorum.agents.calendar import Calendar
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.agents.strategy import RETRY_S
-from quorum.replay.formats import moment, span
+from quorum.formats import moment, span
 from quorum.reports.timeline.describe import describe
 from quorum.reports.timeline.misses import Miss, misses, setting_of
 from quorum.reports.timeline.state import BookState, InstrumentState

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from quorum.agents.rules.money import CENT, add, quantize, subtract
 from quorum.agents.screen import ends_question
+from quorum.collector import gc_paused
 from quorum.connectors.voters import offline_voters
 from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.backtest import Data, backtest

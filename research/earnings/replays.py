@@ -11,13 +11,10 @@ import msgspec
 
 from quorum import jit
 from quorum.agents.rules.money import CENT, exact, quantize, subtract
-from quorum.replay.archive.files import Place
+from quorum.formats import moment
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.whatif import same_inputs
-from quorum.replay.formats import moment
-from quorum.replay.log import JOURNAL
 from quorum.replay.pool import DIED, run_in_order
-from quorum.replay.rundir import EARNINGS, RunDir
 from quorum.replay.sweep import Sources
 from quorum.reports.pages.compare import Finished
 from quorum.research.earnings.coalitions import Coalitions, Played
@@ -25,6 +22,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.archive.files import Place
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import EARNINGS, RunDir
 
 Silent = frozenset[str]
 """Names a coalition by the voters that are not in it."""

@@ -18,9 +18,8 @@ import numpy as np
 
 from quorum.agents.frame import Floats
 from quorum.agents.rules.money import CENT, ZERO, quantize, subtract, total
-from quorum.replay.archive.files import Place
-from quorum.replay.cents import in_cents
 from quorum.replay.difference.changes import one_of
+from quorum.reports.cents import in_cents
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.earnings import MIN_DAYS, RULE, Coalition, Line, Step, VoterEarnings
 from quorum.research.bootstrap import sum_interval
@@ -31,6 +30,7 @@ from quorum.research.luck.choice import hindsight_caveats
 from quorum.research.luck.verdict import MIN_TRADES
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.storage.archive.files import Place
 
 MAX_VOTERS = 10
 ORDERS_LISTED = 2_400

@@ -14,7 +14,6 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.rules.money import CONTEXT, ZERO, plain
-from quorum.replay.archive.files import Place
 from quorum.research.gap.account import Account, Changed, changes
 from quorum.research.gap.host import Host
 from quorum.research.gap.inputs import Inputs
@@ -28,6 +27,7 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderRejected
+from quorum.storage.archive.files import Place
 from quorum.strategies.runtime import live
 
 

@@ -8,8 +8,6 @@ from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
 from quorum.agents.frame import Frame
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.engine import RANK_OF
 from quorum.research.gap.market import Compared, Market, on_time, ranked
 from quorum.research.gap.session import Session, Timed, live_rank
@@ -21,6 +19,8 @@ from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, Prediction
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.sources import open_archive
 from quorum.strategies.model.predictor import LATENCY_NS
 
 Published = TweetPosted | NewsPublished | FundingSettled

@@ -8,7 +8,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.frame import BAR, Frame, Ints
-from quorum.replay.archive.records import RANKS
+from quorum.storage.archive.records import RANKS
 
 FRAME_ROWS = 65_536
 

@@ -7,7 +7,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
 
-from quorum.replay.formats import number, price, signed
+from quorum.formats import number, price, signed
 from quorum.reports.pages.page import write_page
 from quorum.research.gap.account import Changed, Line
 from quorum.research.gap.chain import Gap

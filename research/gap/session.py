@@ -12,8 +12,6 @@ import numpy as np
 from quorum.agents.frame import Frame
 from quorum.replay.audit.live import read_journal
 from quorum.replay.engine import CLOCK_RANK
-from quorum.replay.log import JOURNAL, matches_sums
-from quorum.replay.rundir import RunDir
 from quorum.research.gap.market import FRAME_ROWS, Market
 from quorum.schemas.base import E, Event
 from quorum.schemas.book.book import book_of
@@ -23,6 +21,8 @@ from quorum.schemas.events.execution import FundingPaid, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.log import JOURNAL, matches_sums
+from quorum.storage.rundir import RunDir
 
 Timed = tuple[int, int, Event]
 """When a replay journals an event, its rank among the events of that time, and the event."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from datetime import date
 from typing import Any
 
-from quorum.cli.book.files import build_book
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.gym.env import Task, TradingEnv, TradingVectorEnv
@@ -14,6 +13,7 @@ from quorum.research.gym.market import Market
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
+from quorum.storage.book.files import build_book
 from quorum.strategies.model.predictor import LATENCY_NS
 
 _OF_VOTES = ("models", "analysts", "consensus", "budget")

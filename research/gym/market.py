@@ -10,11 +10,11 @@ import numpy as np
 
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
-from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.sweep import Sources
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, BookError
+from quorum.storage.archive.sources import archived_inputs, open_archive
 
 CANDLES = 100
 """Number of candles in an observation."""

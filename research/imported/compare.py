@@ -11,8 +11,7 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.replay.formats import moment
-from quorum.replay.rundir import TRIPS
+from quorum.formats import moment
 from quorum.reports.measures.metrics import CONVENTION, Metric, measure
 from quorum.reports.measures.trades import Activity
 from quorum.reports.pages.compare import METRICS, Finished, MetricPair
@@ -22,6 +21,7 @@ from quorum.research.imported.trades import Backtest, Row, Trade, finite, read_c
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.rundir import TRIPS
 
 WITHIN_BARS = 2
 """Default tolerance. Engines fill a decision anywhere from the close of its bar to the close of the next."""

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.budget import CappedBudget
 from quorum.replay.cassette.ask import InterruptedRecordingError
-from quorum.replay.cassette.files import read_entries
 from quorum.replay.cassette.find import MOSTLY, Span, asked_outside, record_span, unanswered, unusable
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Reached
@@ -28,6 +27,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted
+from quorum.storage.cassette import read_entries
 
 Watch = Callable[[threading.Event], AbstractContextManager[Callable[[Reached], None]]]
 """Surrounds a recording: gives the function that shows its progress, and may set the event to interrupt it."""

@@ -9,10 +9,10 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 import quorum
-from quorum.replay.archive.sources import open_archive
-from quorum.replay.cassette.files import SUFFIX
 from quorum.replay.sweep import Sources
 from quorum.schemas.book.book import Book
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.cassette import SUFFIX
 
 LIBRARIES = ("numpy", "numba", "textblob", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
 """Libraries whose version may change what a voter or a user's model answers."""
@@ -22,7 +22,7 @@ LIBRARIES = ("numpy", "numba", "textblob", "vaderSentiment", "scikit-learn", "xg
 def code_digest() -> str:
     """Return a digest of all that a replay runs. Unlike `this_software`, it covers exchange, voters and metrics."""
     digest = sha256()
-    for package in ("schemas", "agents", "strategies", "connectors", "replay", "reports"):
+    for package in ("schemas", "agents", "strategies", "connectors", "storage", "replay", "reports"):
         root = Path(quorum.__file__).parent / package
         for path in sorted(root.rglob("[!.]*")):
             if path.is_file() and "__pycache__" not in path.parts:

@@ -17,11 +17,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.replay.archive.sources import NoMarketDataError, open_archive
+from quorum.formats import moment
 from quorum.replay.cassette.find import Estimate, Span, estimate
-from quorum.replay.formats import moment
-from quorum.replay.sweep import Outcome, archive_settings
-from quorum.replay.trials import record_trials
+from quorum.replay.sweep import archive_settings
+from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.asking import asks, questions
 from quorum.research.matrix.folds import Folds, Holdout
 from quorum.research.matrix.plan import Candidate, Plan, Window, drawn
@@ -30,6 +29,8 @@ from quorum.research.matrix.scoring import Score, ranked, score, winner
 from quorum.research.matrix.worker import failure
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.storage.archive.sources import NoMarketDataError, open_archive
+from quorum.storage.trials import record_trials
 
 
 class Findings(NamedTuple):

@@ -18,11 +18,11 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.frame import Ints
-from quorum.replay.archive.sources import NoMarketDataError, open_archive
 from quorum.research.matrix.plan import BookFile, Plan, Window
 from quorum.research.matrix.spec import WalkForward
 from quorum.research.splits import Leg, Split, combinatorial_paths, combinatorial_splits, walk_forward
 from quorum.schemas.base import NS_PER_DAY
+from quorum.storage.archive.sources import NoMarketDataError, open_archive
 
 
 class Holdout(NamedTuple):

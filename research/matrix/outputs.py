@@ -13,9 +13,9 @@ import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from quorum.connectors.files.wholefile import atomic_write
-from quorum.replay.formats import day
-from quorum.replay.sweep import Outcome, Scalar
+from quorum.formats import day
 from quorum.reports.measures.metrics import CURVE_METRICS, Metric
+from quorum.reports.measures.outcome import Outcome
 from quorum.reports.pages.page import write_page
 from quorum.reports.pages.sweep import FIGURES, MAX_ROWS, Trace
 from quorum.research.luck.choice import write_choice
@@ -26,6 +26,7 @@ from quorum.research.matrix.runner import Runner
 from quorum.research.matrix.scoring import DRAWDOWN, winner
 from quorum.research.matrix.summary import HOW_RANKED, Summary, as_written, choice_of
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.parse import Scalar
 
 RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
 MAX_PATHS_DRAWN = 30

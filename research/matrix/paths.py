@@ -11,9 +11,9 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.replay.formats import day, number, percent
-from quorum.replay.sweep import Outcome
+from quorum.formats import day, number, percent
 from quorum.reports.measures.curves import returns_per_year
+from quorum.reports.measures.outcome import Outcome
 from quorum.reports.measures.trades import parse_iso
 from quorum.research.luck import verdict
 from quorum.research.matrix.experiment import Findings

@@ -14,11 +14,12 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.replay.archive.files import Place
-from quorum.replay.sweep import Build, Scalar, Setting
+from quorum.replay.sweep import Build
+from quorum.reports.measures.outcome import Setting
 from quorum.research.matrix.spec import Matrix
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import with_values
+from quorum.schemas.book.parse import Scalar, with_values
+from quorum.storage.archive.files import Place
 
 SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
 """Settings of the simulated exchange that a seed varies."""

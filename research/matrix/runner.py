@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 
 from quorum.replay.cassette.find import Span, asked_outside
 from quorum.replay.pool import DIED, Pool
-from quorum.replay.sweep import Outcome, Sources, archive_settings
+from quorum.replay.sweep import Sources, archive_settings
+from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.asking import Asker, asks
 from quorum.research.matrix.digests import cassette_history, code_digest, data_digest
 from quorum.research.matrix.plan import Candidate, Plan, Row, drawn

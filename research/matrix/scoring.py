@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.replay.sweep import Outcome
 from quorum.reports.measures.curves import Curve, returns_per_year
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
+from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.plan import Candidate
 from quorum.research.matrix.spec import RankBy
 from quorum.schemas.base import NS_PER_DAY

@@ -11,9 +11,9 @@ from math import inf
 
 import optuna
 
-from quorum.replay.sweep import Scalar
 from quorum.research.matrix.plan import Candidate
 from quorum.research.matrix.spec import Range, Search
+from quorum.schemas.book.parse import Scalar
 
 BATCH = 8
 DIGITS = 4

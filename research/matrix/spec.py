@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
-from quorum.replay.sweep import Scalar
+from quorum.schemas.book.parse import Scalar
 from quorum.schemas.book.settings import Amount, Section
 
 Count = Annotated[int, Meta(ge=1, le=100_000)]

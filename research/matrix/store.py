@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from quorum.connectors.files.plain import check_plain
-from quorum.replay.sweep import Outcome
+from quorum.reports.measures.outcome import Outcome
 from quorum.schemas.errors import ArchiveError
 
 FILE = "finished.sqlite"

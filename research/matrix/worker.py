@@ -7,7 +7,8 @@ from hashlib import sha256
 from socket import gethostname
 from typing import NamedTuple
 
-from quorum.replay.sweep import Outcome, SharedData, Sources, archive_settings
+from quorum.replay.sweep import SharedData, Sources, archive_settings
+from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.digests import cassette_history, code_digest, data_digest
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.errors import QuorumError

@@ -39,6 +39,9 @@ _LONGEST_BAR_S = 366 * 86_400
 
 _fault_of = record_test(Book)
 
+Scalar = int | float | str | bool
+"""A single value of a setting."""
+
 
 def parse_book(data: object, *, is_stored: bool = False) -> Book:
     """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field.

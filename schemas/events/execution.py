@@ -35,6 +35,8 @@ EXTERNAL = "external/"
 LIQUIDATION, SETTLEMENT = f"{EXTERNAL}liquidation", f"{EXTERNAL}settlement"
 """How the `order` of a fill begins if the venue closed the position itself."""
 _TAKER: Literal["taker"] = "taker"
+PASSED = "the price has passed its stop or target"
+"""Reason for which the simulated exchange cancels an entry that would be closed at once."""
 
 
 class OrderRequested(Event, frozen=True, kw_only=True):

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.replay.log import DERIVED_TOPICS, FileLog
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import encode
@@ -21,6 +20,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPICS
+from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of

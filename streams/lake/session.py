@@ -17,19 +17,13 @@ from typing import cast
 import msgspec
 from msgspec.structs import replace
 
+from quorum import formats
 from quorum.agents.agent import NEVER
 from quorum.agents.frame import Frame
 from quorum.connectors.voters import offline_voters
-from quorum.replay import formats
-from quorum.replay.archive.files import WRITTEN_MS, SourceFile, extent, tables
-from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.locate import LAKE, journal_files, lake_files
-from quorum.replay.archive.sources import Archive
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, verdict_id
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
-from quorum.replay.log import FileLog
 from quorum.replay.run import timing
-from quorum.replay.rundir import BOOK, new_run
 from quorum.replay.settings import Progress, Settings
 from quorum.reports.measures.prices import PriceSampler
 from quorum.reports.pages.outputs import finish
@@ -45,6 +39,12 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.predictions import Prediction
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.archive.files import WRITTEN_MS, SourceFile, extent, tables
+from quorum.storage.archive.listing import ALWAYS
+from quorum.storage.archive.locate import LAKE, journal_files, lake_files
+from quorum.storage.archive.sources import Archive
+from quorum.storage.log import FileLog
+from quorum.storage.rundir import BOOK, new_run
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.wire import BOOKS, ORDERS, PROGRESS
 from quorum.streams.paper.account import Order, PaperBook

@@ -14,12 +14,12 @@ from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import bars_until_warm
 from quorum.crashes import note_crash
-from quorum.replay.archive.history import CLOSED_NS, ROUND_THE_CLOCK
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.errors import BookError, QuorumError
+from quorum.storage.archive.history import CLOSED_NS, ROUND_THE_CLOCK
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import Author, LivePredictor
 from quorum.streams.journal.registry import Registry

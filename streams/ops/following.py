@@ -17,8 +17,7 @@ from confluent_kafka import Consumer, Message
 from confluent_kafka import KafkaError as Code
 from msgspec.structs import replace
 
-from quorum.replay.formats import moment
-from quorum.replay.log import DERIVED_TOPICS
+from quorum.formats import moment
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
@@ -35,6 +34,7 @@ from quorum.schemas.events.operations import (
 )
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
+from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back, read_to_end
 from quorum.streams.kafka.records import entries_of, position_of, read_own

@@ -7,11 +7,11 @@ import time
 from collections.abc import Sequence
 from logging import getLogger
 
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.history import histories
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.history import histories
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import psycopg
 
-from quorum.replay.log import FileLog, digest_of, log_sha256_of
-from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.log import FileLog, digest_of, log_sha256_of
+from quorum.storage.rundir import RunDir
 from quorum.streams.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Tables
 
 

@@ -10,14 +10,14 @@ from pathlib import Path
 
 from msgspec import structs
 
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
-from quorum.replay.rundir import new_run
 from quorum.replay.settings import Progress, Settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, KafkaError
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.rundir import new_run
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.lake.export import Exported, export

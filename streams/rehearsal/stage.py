@@ -20,8 +20,6 @@ from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPa
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.replay.archive.records import RANKS
-from quorum.replay.archive.sources import Archive, archived_inputs
 from quorum.replay.engine import CLOCK_RANK, MARKET_RANK
 from quorum.replay.pace import WallPacer
 from quorum.schemas.base import NS_PER_MIN, Event, derived_id
@@ -31,6 +29,8 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.archive.records import RANKS
+from quorum.storage.archive.sources import Archive, archived_inputs
 from quorum.streams.desk.progress import part_key, processed
 from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.sequencer import INPUTS

@@ -21,7 +21,7 @@ from confluent_kafka import KafkaException
 from msgspec.structs import asdict, replace
 
 from quorum.cli.cluster import DRILL_ADDRESS, DRILL_PREFIX, cluster
-from quorum.cli.console import Bar
+from quorum.console import Bar
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError

@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 
 import yaml
 
-from quorum.cli.book.files import load_book, trust_books
 from quorum.cli.cluster import loaded_registry
 from quorum.cli.live.control import envelope
 from quorum.schemas.base import Event
@@ -19,6 +18,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of

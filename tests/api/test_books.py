@@ -16,9 +16,7 @@ import msgspec
 import pytest
 
 from quorum.agents.pipeline import Desk
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.reports.timeline.reading import CHANGED, read_timeline
 from quorum.reports.timeline.state import BookState
@@ -27,6 +25,8 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import EVENT_TYPES
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.rundir import RunDir
 from tests.api.serving import serving
 from tests.reports.timeline.truth import assert_equal
 

@@ -25,10 +25,10 @@ from quorum.api.mcp.hosting import Kind, Login
 from quorum.api.mcp.routing import Direction, rank
 from quorum.api.security.credentials import Scope
 from quorum.api.trading.views import Account, Quote
-from quorum.replay.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.storage.rundir import RunDir
 from tests.api.assistant import connected, in_process
 from tests.api.serving import Server
 from tests.cli.commands import ROOT, refusal

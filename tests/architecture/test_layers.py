@@ -14,19 +14,20 @@ import pytest
 
 from tests.architecture.tree import ROOT, Source, imports, packages, parse, sources
 
-MAY_IMPORT: dict[str, frozenset[str]] = {
-    "schemas": frozenset(),
-    "agents": frozenset({"schemas"}),
-    "connectors": frozenset({"schemas"}),
-    "strategies": frozenset({"schemas", "agents", "connectors"}),
-    "replay": frozenset({"schemas", "agents", "connectors", "strategies", "reports"}),
-    "reports": frozenset({"schemas", "agents", "connectors", "strategies", "replay"}),
-    "research": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports", "cli"}),
-    "streams": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports"}),
-    "api": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports", "streams"}),
-    "testkit": frozenset({"schemas", "agents", "connectors", "strategies", "replay", "reports", "streams", "cli"}),
+MAY_IMPORT = {
+    "schemas": frozenset("".split()),
+    "agents": frozenset("schemas".split()),
+    "connectors": frozenset("schemas".split()),
+    "strategies": frozenset("schemas agents connectors".split()),
+    "storage": frozenset("schemas agents connectors strategies".split()),
+    "reports": frozenset("schemas agents connectors strategies storage".split()),
+    "replay": frozenset("schemas agents connectors strategies storage reports".split()),
+    "research": frozenset("schemas agents connectors strategies storage reports replay".split()),
+    "streams": frozenset("schemas agents connectors strategies storage reports replay".split()),
+    "api": frozenset("schemas agents connectors strategies storage reports replay streams".split()),
+    "testkit": frozenset("schemas agents connectors strategies storage reports replay streams cli".split()),
     "cli": frozenset(
-        {"schemas", "agents", "connectors", "strategies", "replay", "reports", "research", "streams", "api", "testkit"}
+        "schemas agents connectors strategies storage reports replay research streams api testkit".split()
     ),
 }
 """The layers: for each package, the other packages of the project that it may import."""
@@ -89,7 +90,7 @@ def test_every_third_party_import_is_declared() -> None:
     [
         ("schemas/x.py", "import quorum.agents"),
         ("schemas/x.py", "from quorum.agents.core import Agent"),
-        ("agents/x.py", "def f():\n    from quorum.replay.archive import merge"),
+        ("agents/x.py", "def f():\n    from quorum.storage.archive import merge"),
         ("agents/x.py", "import quorum.connectors.models as m"),
         ("agents/x.py", "try: pass\nexcept E:\n    match x:\n        case 1: import quorum.cli"),
         ("agents/x.py", "try: pass\nfinally:\n    if x: pass\n    else: import quorum.cli"),

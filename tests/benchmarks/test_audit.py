@@ -9,9 +9,9 @@ import pytest
 from benchmarks.audit import BOOKS, fastest
 from benchmarks.market import write_market
 from benchmarks.quorum_ema import archived, replayed
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.errors import DivergedError
+from quorum.storage.archive.sources import open_archive
 
 BARS = 3_000
 

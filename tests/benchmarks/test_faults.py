@@ -10,11 +10,11 @@ import pytest
 
 from benchmarks.fault_count import differing, wrong_positions
 from benchmarks.fault_kinds import disturbed
-from quorum.cli.book.files import load_book
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.book.files import load_book
 
 pytestmark = pytest.mark.nightly
 T0 = 1_700_000_000_000_000_000

@@ -11,9 +11,9 @@ from benchmarks import linear
 from benchmarks.linear import BOOK, Cost, Line, Month, drawn
 from benchmarks.quorum_ema import INSTRUMENT
 from quorum.connectors.archive.folders import write
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.synthetic.walk import START_NS, bars_table, walk
 from quorum.schemas.base import NS_PER_DAY
+from quorum.storage.archive.sources import open_archive
 
 
 def test_counts_only_the_files_of_the_requested_time_range(tmp_path: Path) -> None:

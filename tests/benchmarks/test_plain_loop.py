@@ -11,8 +11,8 @@ import pytest
 from benchmarks.market import write_market
 from benchmarks.quorum_ema import archived, ema_book, replayed
 from benchmarks.replay import PLAIN_LOOP, SETTINGS
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.storage.archive.sources import open_archive
 from tests.cli.commands import ROOT
 
 

@@ -14,7 +14,7 @@ from benchmarks import ticks
 from benchmarks.ticks import BOOK, ENCODINGS, Encoding, as_imported, hours, stored
 from quorum.connectors.archive.columns import faults
 from quorum.connectors.archive.folders import write
-from quorum.replay.archive.sources import open_archive
+from quorum.storage.archive.sources import open_archive
 
 
 def test_synthetic_ticks_are_valid_ordered_and_reproducible(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,8 +11,8 @@ import httpx2
 import pytest
 from playwright.sync_api import Error, Page, expect
 
-from quorum.replay.rundir import RunDir
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.rundir import RunDir
 from tests.api.serving import Server
 from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, tile, visit, wait_until_drawn
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.calibration import calibrations
 from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
 from tests.replay.plausible import plausible
 

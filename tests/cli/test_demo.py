@@ -11,9 +11,9 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from examples import make_sample
-from quorum.cli.book.files import load_book
 from quorum.cli.main import app
 from quorum.schemas.errors import QuorumError
+from quorum.storage.book.files import load_book
 
 EXAMPLES = Path(make_sample.__file__).parent
 

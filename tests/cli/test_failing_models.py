@@ -13,8 +13,8 @@ import yaml
 
 from quorum.connectors.models import client
 from quorum.replay.cassette import ask
-from quorum.replay.cassette.files import read_cassette
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
+from quorum.storage.cassette import read_cassette
 from tests.cli.commands import CommandResult, quorum
 from tests.connectors.models.faults import GOOD
 from tests.connectors.models.servers import ChatWire, Server, made, serving

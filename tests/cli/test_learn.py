@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from quorum.replay.formats import day
-from quorum.replay.rundir import RunDir
+from quorum.formats import day
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lessons import LessonProposed
+from quorum.storage.rundir import RunDir
 from tests.api.serving import serving
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.replay.archives import BTC, archive, bar

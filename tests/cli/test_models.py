@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.book.files import load_book
 from quorum.cli.live.live import _keys_of
 from quorum.connectors import models
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum, refusal
 
 BOOK = """

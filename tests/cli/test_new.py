@@ -14,9 +14,6 @@ import yaml
 from jsonschema import Draft7Validator
 from typer.testing import CliRunner, Result
 
-from quorum.cli.book.files import load_book, parse_settings
-from quorum.cli.book.fitting import Fitted, Traded
-from quorum.cli.book.starter import book_yaml
 from quorum.cli.main import app
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strictyaml import parse_yaml
@@ -26,6 +23,9 @@ from quorum.schemas.book.jsonschema import book_schema
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
+from quorum.storage.book.files import load_book, parse_settings
+from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.starter import book_yaml
 from tests.cli.commands import quorum
 from tests.cli.commands import refusal as command_refusal
 from tests.replay.archives import BTC, DAY, ETH, Row, archive, tweet

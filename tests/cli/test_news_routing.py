@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from quorum.connectors.models.prompts import render
-from quorum.replay.rundir import RunDir
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum
 from tests.replay.archives import archive, bar
 

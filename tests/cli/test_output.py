@@ -11,8 +11,8 @@ from io import StringIO
 from pathlib import Path
 from unittest.mock import patch
 
-from quorum.cli.console import Bar, Console
-from quorum.cli.output import data_output, guard_output, visible
+from quorum.console import Bar, Console
+from quorum.output import data_output, guard_output, visible
 from tests.architecture.tree import imports, sources
 from tests.cli.commands import SESSION, quorum
 
@@ -84,7 +84,7 @@ def test_auditing_a_forged_log_prints_no_control_character(tmp_path: Path) -> No
 
 
 def test_every_command_prints_through_the_guarded_console() -> None:
-    exempt = ("cli/console.py", "cli/output.py")
+    exempt = ("quorum/console.py", "quorum/output.py")
     found = [
         source.path
         for source in sources("cli")

@@ -8,10 +8,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.cli.book.files import load_book
 from quorum.cli.live.live import _apply
-from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import BookError
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"

@@ -13,13 +13,13 @@ import msgspec
 import pytest
 
 from quorum.agents.rules.changes import differences
-from quorum.cli.book.files import load_book
 from quorum.connectors.files.trust import is_trusted
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.storage.book.files import load_book
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
 from tests.connectors.models.own import BUY, PATIENCE_S, book_with
 from tests.replay.archives import BTC

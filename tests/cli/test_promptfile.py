@@ -10,14 +10,14 @@ import msgspec
 import pytest
 import yaml
 
-from quorum.cli.book.files import load_book
-from quorum.cli.book.promptfile import SHIPPED
-from quorum.replay.rundir import RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.prompts import Prompt
+from quorum.storage.book.files import load_book
+from quorum.storage.book.promptfile import SHIPPED
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum
 
 TEXT = "Vote.\n---\n{{close}}\n{{texts}}"

@@ -15,9 +15,9 @@ import pytest
 import yaml
 
 from benchmarks.stubmodel import StubModel, stub_model
-from quorum.replay.cassette.files import read_cassette
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.storage.cassette import read_cassette
 from tests.cli.commands import ROOT, quorum, refusal
 from tests.replay.archives import BTC
 from tests.replay.cassettes import bars

@@ -19,8 +19,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.crashes import CRASHED
-from quorum.replay.newfolder import WRITING
 from quorum.schemas import errors
+from quorum.storage.newfolder import WRITING
 from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal
 from tests.patience import PATIENCE_S
 

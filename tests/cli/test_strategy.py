@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.cli.book.files import load_book
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import is_trusted
+from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
 from tests.tiers import sampled
 

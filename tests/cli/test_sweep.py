@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.book.overrides import parse_vary
 from quorum.schemas.errors import BookError
+from quorum.storage.book.overrides import parse_vary
 from tests.cli.commands import EXAMPLES, quorum, refusal
 
 DAY = ("--to", "2024-01-02")

@@ -13,9 +13,6 @@ import pytest
 
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import corrected
-from quorum.replay.archive.sources import open_archive
-from quorum.replay.cassette.files import CassetteWriter
-from quorum.replay.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -30,6 +27,9 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     VerdictRequested,
 )
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.cassette import CassetteWriter
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.connectors.processed.lakes import write_lake
 from tests.replay.fake_run import START, FakeRun, book_of

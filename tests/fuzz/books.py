@@ -23,7 +23,6 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.cli.book.files import load_book
 from quorum.connectors.feeds.kinds import open_feed
 from quorum.connectors.feeds.settings import NewsApiFeed, RssFeed, XFeed, load_feeds
 from quorum.connectors.keys import BINDINGS
@@ -31,6 +30,7 @@ from quorum.connectors.models.keys import address_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError
+from quorum.storage.book.files import load_book
 from tests.architecture.tree import ROOT
 from tests.patience import cpu_limit
 from tests.schemas.numbers import NUMBERS_OF_A_BOOK
@@ -102,7 +102,7 @@ def good() -> dict[Kind, tuple[str, ...]]:
     return {
         "book": (small + "strategy: {mode: advisory}\n", small + MODEL, *(path.read_text("utf-8") for path in books)),
         "feeds": ((ROOT / "examples/feeds.yaml").read_text("utf-8"),),
-        "prompt": tuple(path.read_text("utf-8") for path in sorted((ROOT / "cli/book/prompts").glob("*.md"))),
+        "prompt": tuple(path.read_text("utf-8") for path in sorted((ROOT / "storage/book/prompts").glob("*.md"))),
     }
 
 

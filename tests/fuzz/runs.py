@@ -13,12 +13,10 @@ from random import Random
 from tempfile import TemporaryDirectory
 from typing import Literal, NamedTuple
 
-from quorum.cli.book.files import load_book
 from quorum.connectors.query.database import run_database
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.reports.explain.dataset import read_examples
 from quorum.reports.explain.evidence import explain
@@ -29,6 +27,8 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.execution import OrderRequested
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, SESSION
 from tests.fuzz.damage import damaged, search
 from tests.replay.forging import seal

@@ -19,14 +19,14 @@ import msgspec
 import yaml
 from confluent_kafka import Producer
 
-from quorum.cli.book.files import load_book
-from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import TOPIC_OF, TOPICS, TOPICS_OF
+from quorum.storage.archive.sources import archived_inputs, open_archive
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first, newest_position, read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of

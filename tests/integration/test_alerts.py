@@ -17,7 +17,6 @@ import yaml
 from msgspec.structs import replace
 
 from deploy.kafka.broker import free_port
-from quorum.cli.book.files import load_book
 from quorum.connectors.alerts.message import REPEAT
 from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.lake.links import Manifest
@@ -27,6 +26,7 @@ from quorum.schemas.errors import StoreError
 from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
+from quorum.storage.book.files import load_book
 from quorum.streams.alerts.links import Links
 from quorum.streams.alerts.outbox import notice_of
 from quorum.streams.kafka.reading import read_back

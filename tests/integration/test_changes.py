@@ -13,14 +13,14 @@ import msgspec
 import pytest
 import yaml
 
-from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
-from quorum.replay.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import ORDERS

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from quorum.agents.rules.money import exact
-from quorum.cli.book.files import load_book
-from quorum.replay.rundir import RunDir
 from quorum.research.gap.chain import split_gap
 from quorum.schemas.base import market_id
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.export import export
 from tests.cli.commands import quorum

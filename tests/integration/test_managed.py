@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.cli.book.files import load_book
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from tests.agents.builders import BTC, TRADING_RULES, bar
 from tests.agents.scene import all_of

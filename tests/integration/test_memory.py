@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.replay.audit.live import _spans
-from quorum.replay.rundir import RunDir
 from quorum.replay.software import Software
 from quorum.schemas.book.lessons import RagSettings
+from quorum.storage.rundir import RunDir
 from quorum.streams.desk import worker
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots

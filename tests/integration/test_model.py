@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import BarClosed
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of

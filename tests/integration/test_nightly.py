@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from quorum.agents.memory.trades import Trades
-from quorum.cli.book.files import load_book
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
 from tests.agents.builders import BTC
 from tests.agents.scenarios.test_lessons import LEARN, book_of, month, restored

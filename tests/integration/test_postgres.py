@@ -24,10 +24,10 @@ from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from quorum.cli.main import app
-from quorum.replay.rundir import RunDir
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack

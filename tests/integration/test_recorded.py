@@ -24,12 +24,9 @@ from confluent_kafka import Consumer, TopicPartition
 
 from benchmarks.faults import Tail
 from deploy.kafka.broker import Broker
-from quorum.cli.book.files import load_book
-from quorum.cli.span import parse_span
 from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings
 from quorum.replay.audit.run import audit
-from quorum.replay.log import DERIVED_TOPICS, JOURNAL, MemoryLog
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own
@@ -46,6 +43,9 @@ from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequeste
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.book.files import load_book
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL, MemoryLog
+from quorum.storage.span import parse_span
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.reading import read_back

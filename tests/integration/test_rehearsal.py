@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.book.files import load_book
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.audit.run import audit
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.rehearsal.run import rehearse
 

@@ -10,11 +10,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.cli.book.files import load_book
 from quorum.connectors.store.opening import open_store
-from quorum.replay.log import DERIVED_TOPICS
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed
+from quorum.storage.book.files import load_book
+from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from tests.cli.commands import quorum
 from tests.integration.lakes import archiving, behind

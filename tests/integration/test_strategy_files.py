@@ -8,18 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.book.files import load_book
 from quorum.connectors.files.trust import trust_folder
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.audit.run import audit
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.export import export
 from quorum.streams.ops.changes import present_state

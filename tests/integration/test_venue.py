@@ -24,7 +24,6 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRej
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.streams.executor import topics, worker
-from quorum.streams.executor.shadow import run_shadow, shadow_of
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
@@ -33,6 +32,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring.health import Health
+from quorum.testkit.shadow import run_shadow, shadow_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.connectors.venues.rig import PRICE, SPOT

@@ -13,7 +13,6 @@ from typing import Any
 
 import yaml
 
-from quorum.cli.book.files import load_book
 from quorum.cli.live.control import envelope
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, settings_of
@@ -23,6 +22,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.venue import Market
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from quorum.testkit.venue.binance.spot import BinanceSpot

@@ -11,12 +11,12 @@ from statistics import median
 import pytest
 from msgspec.structs import replace
 
-from quorum.cli.book.files import load_book
 from quorum.cli.models.configured import question_of
 from quorum.connectors.voters import Failure
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven
+from quorum.storage.book.files import load_book
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, quorum
 from tests.connectors.models.own import voter_of
 

@@ -14,7 +14,6 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import Log, MemoryLog
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -30,6 +29,7 @@ from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.storage.log import Log, MemoryLog
 
 START = 1_704_067_200 * NS_PER_S  # 2024-01-01
 IDS = ("BTC/USD@test", "ETH/USD@test")

@@ -14,14 +14,15 @@ from quorum.agents.frame import BAR, QUOTE, TRADE, Floats
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.connectors.voters.protocol import Voter
-from quorum.replay.cassette.gateway import Coverage, ReplayGateway
+from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import FileLog, MemoryLog
-from quorum.replay.rundir import BOOK
+from quorum.reports.measures.answers import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
+from quorum.storage.log import FileLog, MemoryLog
+from quorum.storage.rundir import BOOK
 from tests.replay.market import Market
 
 WHOLE = 65_536

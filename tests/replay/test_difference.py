@@ -10,17 +10,17 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.cli.book.files import load_book, read_settings
 from quorum.replay.difference.changes import Change, changeable, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.difference.whatif import replay_changed
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import book_with
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
+from quorum.storage.book.files import load_book, read_settings
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, quorum
 
 pytestmark = pytest.mark.slow

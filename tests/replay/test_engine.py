@@ -18,10 +18,10 @@ from hypothesis import strategies as st
 from quorum.agents.frame import Frame
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
-from quorum.replay.log import DERIVED_TOPICS, JOURNAL, MemoryLog
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL, MemoryLog
 from tests.replay.market import Market, book_of, engine_of, replayed
 
 ROOT = Path(__file__).parents[2]

@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from quorum.agents.pipeline import Desk
-from quorum.cli.book.files import load_book
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.audit.run import audit
-from quorum.replay.log import JOURNAL, MemoryLog
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import DivergedError
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import load_book
+from quorum.storage.log import JOURNAL, MemoryLog
 from tests.simulation.hostile import merged
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from quorum.agents import features as f
 from quorum.agents.pipeline import Desk
-from quorum.replay.archive.history import histories
-from quorum.replay.archive.sources import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive.history import histories
+from quorum.storage.archive.sources import open_archive
 from tests.replay.archives import BTC, DAY, ETH, archive, bar, trade
 
 BOOK = Book(

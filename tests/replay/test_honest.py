@@ -15,14 +15,11 @@ from msgspec.structs import replace
 from benchmarks.stubmodel import stub_model
 from quorum.agents.frame import Frame
 from quorum.agents.rules.money import ZERO
-from quorum.cli.book.files import load_book
 from quorum.connectors.voters import Answer, Opinion, computed
 from quorum.replay import run as run_module
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import JOURNAL
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN, Event
@@ -31,6 +28,9 @@ from quorum.schemas.codec import decode, encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import load_book
+from quorum.storage.log import JOURNAL
 from tests.replay.archives import BTC, DAY, archive, bar, trade, tweet
 from tests.replay.cassettes import bars, book, replay
 from tests.replay.forging import seal

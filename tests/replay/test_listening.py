@@ -9,11 +9,11 @@ import pytest
 from quorum.agents.agent import Handler
 from quorum.agents.outcomes.agent import Outcomes
 from quorum.agents.pipeline import Desk
-from quorum.replay.log import MemoryLog
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised
+from quorum.storage.log import MemoryLog
 from tests.replay.market import Market, book_of, engine_of
 
 

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from quorum.replay import log as log_module
-from quorum.replay.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, MemoryLog, NoLog, open_log
-from quorum.replay.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage import log as log_module
+from quorum.storage.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, MemoryLog, NoLog, open_log
+from quorum.storage.rundir import RunDir
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "session" / "log"
 EVENTS = sorted(

@@ -16,15 +16,16 @@ from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ask
 from quorum.replay.cassette.gateway import failed
-from quorum.replay.rundir import RunDir
-from quorum.replay.sweep import Setting, Sources, ask_models, sweep
+from quorum.replay.sweep import Sources, ask_models, sweep
 from quorum.reports.explain.evidence import explain
+from quorum.reports.measures.outcome import Setting
 from quorum.schemas.book.book import AnalystSettings, StrategySettings
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.storage.rundir import RunDir
 from tests.replay.cassettes import bars, book, record, replay
 
 RULE = StrategySettings(mode="advisory")

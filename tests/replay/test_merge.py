@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.frame import TRADE
-from quorum.replay.archive.merge import Deduplicator, Stream, merge
-from quorum.replay.archive.rows import Rows, series_code
+from quorum.storage.archive.merge import Deduplicator, Stream, merge
+from quorum.storage.archive.rows import Rows, series_code
 from tests.replay.archives import BTC, ETH
 
 Tick = tuple[int, int, int]

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.book.files import load_book
-from quorum.replay.newfolder import WRITING, NewFolder
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.book.files import load_book
+from quorum.storage.newfolder import WRITING, NewFolder
 from tests.cli.commands import SESSION
 
 NAMES = ("log", "figures", "page")

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from quorum.connectors.query.database import run_database
-from quorum.replay.log import MemoryLog
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.scorecard import scorecard
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
+from quorum.storage.log import MemoryLog
+from quorum.storage.rundir import RunDir
 from tests.replay.excursions import naive_excursion
 from tests.replay.market import IDS, START, engine_of
 from tests.replay.recording import record, replayed

@@ -19,7 +19,6 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import MemoryLog, NoLog, log_sha256_of
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import Sources, book_with, settings_of, sweep
@@ -37,6 +36,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.storage.log import MemoryLog, NoLog, log_sha256_of
 from tests.replay.archives import archive as write_archive
 from tests.replay.market import Market, book_of
 from tests.replay.recording import edit, of_kind, record, replayed, with_gaps

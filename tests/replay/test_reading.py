@@ -7,10 +7,10 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.replay.archive.files import EVERYTHING
-from quorum.replay.archive.locate import find_files
-from quorum.replay.archive.reading import RowReader
 from quorum.schemas.base import NS_PER_MIN
+from quorum.storage.archive.files import EVERYTHING
+from quorum.storage.archive.locate import find_files
+from quorum.storage.archive.reading import RowReader
 from tests.replay.archives import BTC, DAY, ETH, Row, bar, table, trade
 
 FIRST = [trade(BTC, number, DAY + number // 2) for number in range(4)]

@@ -14,12 +14,11 @@ from msgspec.structs import replace
 from benchmarks.stubmodel import StubModel, stub_model
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.ask import InterruptedRecordingError
-from quorum.replay.cassette.files import read_cassette
 from quorum.replay.cassette.find import Span, estimate
-from quorum.replay.cassette.gateway import Coverage, NotRecordedError
+from quorum.replay.cassette.gateway import NotRecordedError
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.rundir import RunDir
 from quorum.replay.sweep import SharedData, Sources, ask_models, book_with, settings_of
+from quorum.reports.measures.answers import Coverage
 from quorum.reports.pages.results import Summary
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.errors import ArchiveError, QuorumError
@@ -30,6 +29,8 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     VerdictRequested,
 )
+from quorum.storage.cassette import read_cassette
+from quorum.storage.rundir import RunDir
 from tests.replay.cassettes import MODELS, bars, book, model, record, replay
 
 pytestmark = pytest.mark.slow

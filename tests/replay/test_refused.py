@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.connectors.store.protocol import FolderStore
-from quorum.replay.archive.sources import open_archive
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
+from quorum.storage.archive.sources import open_archive
 from quorum.streams.journal.intake import Intake
 from quorum.streams.kafka.letters import Record
 from tests.connectors.lake.lakes import START_NS, fill, kafka_record

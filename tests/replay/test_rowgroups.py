@@ -11,11 +11,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.connectors.archive.folders import NS_PER_HOUR, write
-from quorum.replay.archive import files as files_module
-from quorum.replay.archive.rowgroups import RowFilter, groups, zones
-from quorum.replay.archive.sources import open_archive
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive import files as files_module
+from quorum.storage.archive.rowgroups import RowFilter, groups, zones
+from quorum.storage.archive.sources import open_archive
 from tests.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table, trade
 
 GROUP_ROWS = 10

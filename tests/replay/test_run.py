@@ -16,15 +16,11 @@ import pytest
 
 from quorum.agents.pipeline import Desk
 from quorum.agents.portfolio import Portfolio
-from quorum.cli.book.files import load_book
 from quorum.connectors.archive.folders import write
-from quorum.replay.archive.sources import Archive, open_archive
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import FileLog, LogMode
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import SharedData, Sources
 from quorum.reports.pages.results import Summary, Unlogged
@@ -32,6 +28,10 @@ from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.archive.sources import Archive, open_archive
+from quorum.storage.book.files import load_book
+from quorum.storage.log import FileLog, LogMode
+from quorum.storage.rundir import RunDir
 from tests.replay.archives import BTC, DAY, bar, book, table
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"

@@ -14,10 +14,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorum.replay.cassette import files
-from quorum.replay.cassette.files import CassetteWriter, RunMark, is_cassette, read_cassette, read_entries
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.storage.cassette import CassetteWriter, RunMark, is_cassette, read_cassette, read_entries
 from tests.connectors.models.test_budget import ended, started
 from tests.replay.test_gateway import request, verdict
 
@@ -163,7 +163,7 @@ def test_concurrent_threads_write_complete_lines(tmp_path: Path, monkeypatch: py
 KILLED = """
 import sys
 from pathlib import Path
-from quorum.replay.cassette.files import CassetteWriter
+from quorum.storage.cassette import CassetteWriter
 from tests.connectors.models.test_budget import started
 writer = CassetteWriter(Path(sys.argv[1]), "r")
 for n in range(1_000_000):

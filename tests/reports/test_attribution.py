@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 
 import quorum as api
-from quorum.cli.book.files import read_settings
-from quorum.replay.cents import in_cents
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import book_with
+from quorum.reports.cents import in_cents
 from quorum.reports.pages.attribution.tables import attribute
 from quorum.reports.pages.results import read_results
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.execution import OrderRequested
+from quorum.storage.book.files import read_settings
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.replay.fake_run import START, FakeRun, book_of
 

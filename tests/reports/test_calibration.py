@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.calibration import calibration_of, calibrations
 from quorum.reports.measures.decisions import complete, read_models, read_signals
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import QuestionScreened
 from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import START, FakeRun, book_of
 
 BTC = "BTC/USDT@x"

@@ -14,12 +14,12 @@ from hypothesis import strategies as st
 
 from quorum.connectors.models.answers import parse
 from quorum.connectors.models.prompts import render, sent_sha256
-from quorum.replay.rundir import RunDir
 from quorum.reports.explain.dataset import FORMATS, LABELS, Example, answer_of, export, read_examples, split
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION
 from tests.replay.fake_run import START, FakeRun, book_of
 

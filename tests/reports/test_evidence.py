@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from quorum.replay.rundir import RunDir
 from quorum.reports.explain.evidence import explain, explain_orders, shorten
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
@@ -12,6 +11,7 @@ from quorum.schemas.events.decisions import Clamp, ConsensusReached, NewsVetted
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.events.verdicts import TextPart, VerdictFailed, VerdictGiven
+from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.replay.plausible import HOSTILE
 

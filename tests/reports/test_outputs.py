@@ -7,7 +7,6 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.calibration import calibrations
 from quorum.reports.measures.decisions import (
     LISTED,
@@ -23,6 +22,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.operations import AlertRaised
+from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.replay.plausible import plausible
 

@@ -15,13 +15,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jinja2 import DictLoader, Environment
 
-from quorum.replay.rundir import RunDir
 from quorum.reports.pages import page as report
 from quorum.reports.pages.figures import LOG_FROM, MAX_POINTS, downsample, figure
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.page import CompiledTemplates, script_json
 from quorum.reports.pages.results import read_results
 from quorum.schemas.events.decisions import ConsensusReached
+from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.replay.plausible import HOSTILE, plausible
 from tests.tiers import sized

@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from quorum.replay.sweep import Outcome, Scalar, settings_of
+from quorum.replay.sweep import settings_of
+from quorum.reports.measures.outcome import Outcome
 from quorum.reports.measures.standstill import Stop
 from quorum.reports.pages.sweep import MAX_ROWS, Conclusion, figure, write_sweep_page
+from quorum.schemas.book.parse import Scalar
 from tests.replay.fake_run import book_of
 
 STOP = Stop(at="2024-04-03T00:00:00.000Z", why="the <b>drawdown</b> breaker tripped", idle_days=200.0)

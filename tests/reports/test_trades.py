@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.pipeline import Desk
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.trades import iso
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.replay.plausible import HOSTILE, plausible
 

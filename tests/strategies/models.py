@@ -8,8 +8,8 @@ from typing import Any
 import yaml
 
 from quorum.agents.frame import Frame
-from quorum.replay.archive.sources import open_archive
 from quorum.schemas.book.book import Book
+from quorum.storage.archive.sources import open_archive
 from tests.cli.commands import EXAMPLES
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"

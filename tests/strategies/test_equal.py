@@ -14,12 +14,12 @@ from quorum.agents.own_rule import graph_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import Interpreter, Results, Runtime
 from quorum.replay import check
-from quorum.replay.log import MemoryLog
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.errors import DivergedError, StoppedError
+from quorum.storage.log import MemoryLog
 from quorum.strategies.compile import Compiled
 from quorum.strategies.load import load
 from tests.replay.market import Market, book_of, engine_of

@@ -12,9 +12,9 @@ import pytest
 
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay import check
-from quorum.replay.log import MemoryLog
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError
+from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from tests.replay.market import IDS, Market, engine_of
 from tests.strategies.rules import STATE, rule_book, rule_file

@@ -22,9 +22,9 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import MemoryLog
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
+from quorum.storage.log import MemoryLog
 from quorum.strategies.compile import Compiled
 from quorum.strategies.library import library
 from quorum.strategies.load import load

@@ -12,18 +12,18 @@ import pytest
 from quorum import features
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
-from quorum.cli.backtest.sweep import TABLE
-from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import MemoryLog
+from quorum.research.sweeping import TABLE
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, DivergedError, StoppedError
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.book.files import load_book
+from quorum.storage.log import MemoryLog
 from quorum.strategies.model import predictor_of
 from quorum.strategies.model.define import model_in
 from quorum.strategies.runtime import REPLAY

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from quorum.agents.rules.changes import differences
 from quorum.agents.running import RunningBook
-from quorum.cli.book.files import load_book, trust_books
-from quorum.replay.archive.history import histories
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import BookError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, BookPaused, BookResumed, ClockTicked
+from quorum.storage.archive.history import histories
+from quorum.storage.book.files import load_book, trust_books
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import LivePredictor
 from quorum.streams.journal.intake import _check_settings

@@ -12,15 +12,15 @@ from msgspec.structs import replace
 from quorum.agents.pipeline import Desk
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import Runtime
-from quorum.cli.book.files import load_book
 from quorum.replay.audit.run import audit
-from quorum.replay.log import MemoryLog
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested, TradeApproved
 from quorum.schemas.events.operations import AlertRaised
+from quorum.storage.book.files import load_book
+from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from quorum.streams.alerts.events import kind_of
 from tests.agents.answers import proposal

@@ -12,7 +12,6 @@ from quorum.agents.own_rule import NOT_AMENDED
 from quorum.agents.pipeline import Desk
 from quorum.agents.rules.changes import Held, change_refusal, differences
 from quorum.agents.series.evaluate import Runtime
-from quorum.replay.log import MemoryLog
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError
@@ -26,6 +25,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
+from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from tests.agents.answers import filled, vote
 from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, kill, pause, resume, tweet

@@ -14,12 +14,12 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import JOURNAL, MemoryLog
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.storage.log import JOURNAL, MemoryLog
 from quorum.streams.paper.account import Order
 from tests.replay.market import Market, book_of
 from tests.replay.test_exchange_properties import IDS, Case

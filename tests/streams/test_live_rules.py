@@ -12,8 +12,6 @@ from quorum.agents.pipeline import Desk
 from quorum.agents.rules.changes import differences
 from quorum.cli.live.books import rule_effects
 from quorum.connectors.files.trust import trust
-from quorum.replay.archive.history import histories
-from quorum.replay.archive.sources import open_archive
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.code import Code
@@ -21,6 +19,8 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
+from quorum.storage.archive.history import histories
+from quorum.storage.archive.sources import open_archive
 from quorum.strategies.runtime import live
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake, alert_about

@@ -19,7 +19,6 @@ from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import Store
-from quorum.replay.log import DERIVED_TOPICS
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -31,6 +30,7 @@ from quorum.schemas.events.operations import ExecutorReported, ProcessingFailed
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.events.verdicts import ModelCallStarted
 from quorum.schemas.topics import TOPIC_OF, TOPICS, identity
+from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka import wire
 from quorum.streams.kafka.records import entries_of, position_of, read_own

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short import VOTES, short_prompt
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.research.learning.card import read_card
 from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
 from quorum.research.learning.lora.settings import Settings, best_of
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictGiven
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION, CommandResult, quorum, refusal
 from tests.connectors.models.asking import question
 from tests.research.learning.examples import example

@@ -12,14 +12,14 @@ from typing import TypeVar
 
 import msgspec
 
-from quorum.cli.book.files import load_book
 from quorum.connectors.lake.kept import KafkaRecord
 from quorum.replay.audit.run import audit
-from quorum.replay.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import JournalProcessed, StateSaved
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, unpack
 from quorum.streams.paper.account import PaperBook

@@ -18,7 +18,6 @@ import pytest
 import yaml
 from confluent_kafka import Consumer, TopicPartition
 
-from quorum.cli.book.files import load_book
 from quorum.cli.live.control import envelope
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.opening import open_store
@@ -31,6 +30,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPICS_OF
+from quorum.storage.book.files import load_book
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from quorum.replay.rundir import RunDir
 from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.storage.rundir import RunDir
 from tests.tiers import sampled
 from tests.upgrades.compatibility import incompatibilities
 from tests.upgrades.recordings import RECORDED, ROOT, Recording, released

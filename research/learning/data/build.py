@@ -8,12 +8,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum import formats
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
-from quorum.replay import formats
-from quorum.replay.archive.sources import open_archive
-from quorum.replay.log import log_sha256_of
-from quorum.replay.replayed import Replayed, local_places
-from quorum.replay.rundir import RunDir
 from quorum.research.learning.card import file_sha256
 from quorum.research.learning.data.concepts import concept_examples
 from quorum.research.learning.data.examples import SPLITS, Example, Manifest, check_new, write_examples
@@ -23,6 +19,10 @@ from quorum.research.learning.data.splitting import default_starts, split_exampl
 from quorum.research.learning.data.votes import outcome_examples, teacher_examples
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.log import log_sha256_of
+from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.rundir import RunDir
 
 SOURCE_DIGITS = 16
 

@@ -11,9 +11,9 @@ from typing import Literal, get_args
 import msgspec
 
 from quorum.connectors.models.own.short import FORM, VOTES
-from quorum.replay.newfolder import WRITING, NewFolder
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictRequested
+from quorum.storage.newfolder import WRITING, NewFolder
 
 Kind = Literal["headline", "outcome", "teacher", "concept", "explanation"]
 KINDS: tuple[Kind, ...] = get_args(Kind)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.replay.rundir import RunDir
 from quorum.research.learning.data.examples import Example
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed, TradeRejected
+from quorum.storage.rundir import RunDir
 
 
 def explanation_examples(run: RunDir, source: str) -> Iterator[Example]:

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.mask.question import as_shown
 from quorum.connectors.models.own.short import VOTES, short_prompt, shown
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.research.learning.data.examples import Example, Kind
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, PricePart, VerdictGiven, VerdictRequested
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 
 LATE_SHARE = 0.5
 """An outcome may be measured this share of its horizon late. After a longer gap in the data, it has none."""

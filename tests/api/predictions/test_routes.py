@@ -16,12 +16,12 @@ from websockets.exceptions import ConnectionClosedError
 from websockets.sync.client import ClientConnection, connect
 
 from quorum.api.predictions.feed import Feed
-from quorum.replay.rundir import RunDir
 from quorum.reports.measures.calibration import calibrations
 from quorum.reports.measures.decisions import read_models, read_signals
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
+from quorum.storage.rundir import RunDir
 from tests.api.serving import Server, serving
 from tests.patience import PATIENCE_S
 

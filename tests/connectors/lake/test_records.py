@@ -23,13 +23,13 @@ from quorum.connectors.lake.layout import raw_table, table_of
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.records import KafkaRecord, content_sha256, files_of, records_of, segments_of
 from quorum.connectors.store.protocol import FolderStore
-from quorum.replay.archive.files import tables
-from quorum.replay.archive.locate import find_files
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import RefusedError, StoreError
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
+from quorum.storage.archive.files import tables
+from quorum.storage.archive.locate import find_files
 from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
 from tests.connectors.lake.odd import START_NS, records
 from tests.tiers import sized

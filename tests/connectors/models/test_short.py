@@ -10,8 +10,6 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from quorum.cli.book.files import build_book, read_settings
-from quorum.cli.book.promptfile import prompt_of
 from quorum.connectors.files.weights import TRAINED_KEY, read_weights
 from quorum.connectors.models.own.function import FunctionVoter
 from quorum.connectors.models.own.short import FORM, chances_of, opinion_of, short_prompt, shown
@@ -21,6 +19,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import InstructionPart
+from quorum.storage.book.files import build_book, read_settings
+from quorum.storage.book.promptfile import prompt_of
 from tests.cli.commands import EXAMPLES
 from tests.connectors.models.asking import AT, question
 

@@ -12,8 +12,8 @@ from quorum.connectors.processed.build import build
 from quorum.connectors.processed.indicators import NAMES, build_indicators
 from quorum.connectors.query.database import lake_database
 from quorum.connectors.store.protocol import FolderStore
-from quorum.replay.archive.locate import find_files
 from quorum.schemas.errors import StoreError
+from quorum.storage.archive.locate import find_files
 from quorum.strategies.columns import STORED, IndicatorColumns
 from tests.agents.indicators.charts import chart, values
 from tests.connectors.processed.lakes import write_lake

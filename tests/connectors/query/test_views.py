@@ -14,11 +14,11 @@ from quorum.connectors.query.database import Database, lake_database, run_databa
 from quorum.connectors.query.tables import TABLES, sql_name
 from quorum.connectors.query.views import ENVELOPE, view_name
 from quorum.connectors.store.protocol import FolderStore
-from quorum.replay.log import DERIVED_TOPICS
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
+from quorum.storage.log import DERIVED_TOPICS
 from tests.connectors.processed.lakes import write_lake
 from tests.schemas.samples import full, sparse
 

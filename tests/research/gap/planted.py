@@ -18,7 +18,6 @@ from quorum.connectors.voters import VOTERS
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, RANK_OF
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import FileLog
 from quorum.schemas.base import E, Event, market_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import encode
@@ -27,6 +26,7 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.storage.log import FileLog
 from quorum.strategies.runtime import live
 
 

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.code import read_code
 from quorum.replay.run import Run
-from quorum.replay.rundir import RunDir
 from quorum.replay.settings import Settings
 from quorum.research.gap import host
 from quorum.research.gap.chain import Gap, split_gap
@@ -35,6 +34,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import FundingPaid, OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed, FundingSettled
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven
+from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
 from tests.cli.commands import quorum, refusal
 from tests.integration.session import ARCHIVE, sample_events

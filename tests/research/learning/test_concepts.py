@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from quorum.cli.book.files import load_book
-from quorum.replay.archive.sources import open_archive
 from quorum.research.learning.data import concepts
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES
 
 

@@ -8,8 +8,6 @@ from pathlib import Path
 import pytest
 
 from quorum.connectors.models.own.short import short_prompt, shown
-from quorum.replay.log import JOURNAL
-from quorum.replay.rundir import RunDir
 from quorum.research.learning.data.examples import SPLITS, Example, read_manifest, read_split, sample
 from quorum.research.learning.data.explanations import explanation_examples
 from quorum.research.learning.data.headlines import is_held_out
@@ -19,6 +17,8 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.verdicts import PricePart, VerdictGiven, VerdictRequested
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.research.learning.examples import example
 

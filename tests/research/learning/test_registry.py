@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.cli.book.files import load_book
 from quorum.replay.software import Software
 from quorum.research.learning.card import Card, Metric, file_sha256, read_card, write_card
 from quorum.research.learning.lora.settings import Settings, settings_of
 from quorum.research.learning.proposal import objection
 from quorum.schemas.book.rollout import Candidate
+from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES, quorum, refusal
 
 

@@ -17,14 +17,14 @@ import pytest
 
 from benchmarks.stubmodel import stub_model
 from quorum.cli.backtest import matrix as command
-from quorum.replay.cassette.files import read_entries
-from quorum.replay.formats import day, percent
+from quorum.formats import day, percent
 from quorum.replay.pool import Result, Task
 from quorum.research.matrix import runner, worker
 from quorum.research.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
 from quorum.research.matrix.plan import SEEDED
 from quorum.research.matrix.store import Store
 from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.storage.cassette import read_entries
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
 from tests.replay.cassettes import model

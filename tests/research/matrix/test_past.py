@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 from quorum.agents.pipeline import Desk
-from quorum.cli.book.files import build_book
-from quorum.replay.archive.past import Past
-from quorum.replay.archive.sources import open_archive
 from quorum.schemas.base import NS_PER_MIN
+from quorum.storage.archive.past import Past
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import build_book
 from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 from tests.replay.archives import BTC, DAY, archive, bar

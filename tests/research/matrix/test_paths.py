@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from quorum.agents.frame import Floats
-from quorum.replay.formats import number, percent
-from quorum.replay.sweep import Outcome
+from quorum.formats import number, percent
+from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.experiment import Findings
 from quorum.research.matrix.folds import Folds, Holdout
 from quorum.research.matrix.paths import median_path, out_of_sample

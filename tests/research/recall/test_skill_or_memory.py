@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from benchmarks import skill_or_memory as planted
 from benchmarks.stubmodel import StubModel, answer_to, stub_model
-from quorum.cli.book.files import load_book
 from quorum.replay.cassette.ask import InterruptedRecordingError
 from quorum.replay.cassette.find import Span
 from quorum.research.recall.arms import Design, plan_of
@@ -23,6 +22,7 @@ from quorum.research.recall.conclusion import conclude
 from quorum.research.recall.history import read_history
 from quorum.research.recall.measure import Figure, Finding, measure
 from quorum.schemas.base import NS_PER_MIN
+from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from quorum.agents.frame import BAR, Ints, row_id
-from quorum.replay.archive.rows import Rows, concat, in_order, series
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive.rows import Rows, concat, in_order, series
 
 NEIGHBOURHOOD_ROWS = 8192
 """Maximum distance, in rows of one instrument and kind, at which a repeated id is recognized as a duplicate."""

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.replay.sweep import Scalar
+    from quorum.schemas.book.parse import Scalar
 
 MAX_VALUES = 100_000
 PREFIX = "QUORUM_"

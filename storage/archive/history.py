@@ -8,21 +8,21 @@ from hashlib import sha256
 import numpy as np
 from msgspec.structs import replace
 
+from quorum import formats
 from quorum.agents.features import bars_needed
 from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
 from quorum.agents.pipeline import Desk
 from quorum.agents.series.warmup import bars_until_warm, learned
-from quorum.replay import formats
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.locate import find_files
-from quorum.replay.archive.sources import Archive, open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.fields import MAX_BARS
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.listing import ALWAYS
+from quorum.storage.archive.locate import find_files
+from quorum.storage.archive.sources import Archive, open_archive
 from quorum.strategies.model.features import FeatureRows
 from quorum.strategies.runtime import live
 

@@ -1,7 +1,7 @@
 """Guards standard output and standard error, so that no printed text can send control codes to the terminal.
 
 Commands can therefore print file names, news texts and service responses directly. Our own colors and progress bars
-bypass the guard through `cli.console`.
+bypass the guard through `console`.
 """
 
 from __future__ import annotations

@@ -15,15 +15,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.connectors.archive.folders import EVENT_KINDS
-from quorum.replay.archive.ahead import prefetch
-from quorum.replay.archive.files import EVERYTHING, SourceFile, tables
-from quorum.replay.archive.merge import NEIGHBOURHOOD_ROWS
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.storage.archive.ahead import prefetch
+from quorum.storage.archive.files import EVERYTHING, SourceFile, tables
+from quorum.storage.archive.merge import NEIGHBOURHOOD_ROWS
 
 RANKS = {"control": 0, "fills": 1, "verdicts": 2, "ticks": 3, "bars": 4, "tweets": 5, "news": 6, "funding": 7}
 """Order of topics for events with the same time."""

@@ -7,8 +7,8 @@ from collections.abc import Generator, Sequence
 from concurrent.futures import Future
 
 from quorum.connectors.store.cache import in_background
-from quorum.replay.archive.files import SourceFile
-from quorum.replay.archive.rowgroups import RowFilter
+from quorum.storage.archive.files import SourceFile
+from quorum.storage.archive.rowgroups import RowFilter
 
 AHEAD_FILES = 48
 AHEAD_BYTES = 32 << 20

@@ -23,6 +23,9 @@ from quorum.replay.ports import Predictor
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.history import SETTLED, bars_in
+from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
 from quorum.strategies.compile import Compiled
 from quorum.strategies.model.predictor import BatchPredictor
 

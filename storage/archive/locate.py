@@ -16,10 +16,10 @@ from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS
 from quorum.connectors.files.unpacking import lines, unpacked
 from quorum.connectors.store.cache import Mirror
 from quorum.connectors.store.protocol import S3_PREFIX, FolderStore, Listed, Store
-from quorum.replay.archive.files import EVENTS_KIND, OPTIONAL, Place, SourceFile, extent, unreadable
-from quorum.replay.archive.listing import ALWAYS, Times, walk
-from quorum.replay.archive.rowgroups import footer
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive.files import EVENTS_KIND, OPTIONAL, Place, SourceFile, extent, unreadable
+from quorum.storage.archive.listing import ALWAYS, Times, walk
+from quorum.storage.archive.rowgroups import footer
 
 LAKE = "raw"
 """Folder of a lake that has the layout of an archive."""

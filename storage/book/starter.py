@@ -10,16 +10,16 @@ from typing import Any
 import msgspec
 import yaml
 
-from quorum.cli.book.fitting import Fitted, Traded
-from quorum.cli.output import json_text
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strictyaml import parse_yaml
 from quorum.connectors.files.wholefile import atomic_write
+from quorum.output import json_text
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.jsonschema import Schema
+from quorum.storage.book.fitting import Fitted, Traded
 
 SCHEMA_FILE = "book.schema.json"
 """Written beside the book, so that editors find it offline and wherever the folder is moved."""

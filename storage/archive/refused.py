@@ -14,15 +14,15 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.connectors.archive.folders import MARKET_KINDS, TOPIC_FOLDERS
-from quorum.replay.archive.ahead import prefetch
-from quorum.replay.archive.files import EVERYTHING, Place, SourceFile, tables
-from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.locate import LAKE, Root, lake_files
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.refusals import UNKNOWN_KEY, reason_class
+from quorum.storage.archive.ahead import prefetch
+from quorum.storage.archive.files import EVERYTHING, Place, SourceFile, tables
+from quorum.storage.archive.listing import ALWAYS
+from quorum.storage.archive.locate import LAKE, Root, lake_files
 
 LATE_NS = NS_PER_DAY
 """Dead letters are searched from this long before the requested time span to this long after it."""

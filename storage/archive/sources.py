@@ -21,20 +21,20 @@ from quorum import jit
 from quorum.agents.frame import Frame
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
-from quorum.replay.archive.ahead import prefetch
-from quorum.replay.archive.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
-from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.locate import Root, file_sequences, find_files, journal_files, root_of
-from quorum.replay.archive.merge import Deduplicator, Stream, merge
-from quorum.replay.archive.reading import RowReader
-from quorum.replay.archive.records import RANKS, read_events
-from quorum.replay.archive.refused import counted, read_refused, without
-from quorum.replay.archive.rowgroups import RowFilter
-from quorum.replay.archive.rows import Rows
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.archive.ahead import prefetch
+from quorum.storage.archive.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
+from quorum.storage.archive.listing import ALWAYS
+from quorum.storage.archive.locate import Root, file_sequences, find_files, journal_files, root_of
+from quorum.storage.archive.merge import Deduplicator, Stream, merge
+from quorum.storage.archive.reading import RowReader
+from quorum.storage.archive.records import RANKS, read_events
+from quorum.storage.archive.refused import counted, read_refused, without
+from quorum.storage.archive.rowgroups import RowFilter
+from quorum.storage.archive.rows import Rows
 
 MONTH_NS = 31 * NS_PER_DAY
 GROUP_BYTES = 1 << 20

@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 
 from quorum.connectors.store.protocol import S3_PREFIX
-from quorum.replay.rundir import REPLAYED
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.rundir import REPLAYED
 
 
 class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -1,24 +1,12 @@
-"""Progress bars for replays and backfills, and the summary printed after a replay."""
+"""The summary printed after a replay."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from datetime import UTC, datetime
-from typing import TYPE_CHECKING
-
-from rich.progress import BarColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
 from rich.table import Table
 
-from quorum.cli.asking import asking_progress, stopped_by_interrupt
-from quorum.cli.console import Bar, Console
-from quorum.replay.log import NOT_AUDITABLE
-from quorum.replay.settings import Progress as Reached
+from quorum.console import Console
 from quorum.reports.pages.results import Summary, Unlogged
-from quorum.schemas.base import NS_PER_S
-
-if TYPE_CHECKING:
-    from quorum.replay.run import Run
+from quorum.storage.log import NOT_AUDITABLE
 
 SHOWN = (
     ("total_return_pct", "total return %"),
@@ -30,49 +18,6 @@ SHOWN = (
 """Metrics that the table compares with buy and hold, and their labels."""
 FULLY_INVESTED_PCT = 100.0
 """Exposure of buy and hold. A book that invests a tenth as much should expect a tenth of its return and drawdown."""
-
-
-def run_with_progress(run: Run) -> Summary | Unlogged:
-    """Run a replay with its progress bars. Ctrl-C ends it with a partial result."""
-    with stopped_by_interrupt(run.stop), replay_progress() as on_progress, asking_progress() as on_asked:
-        return run.run(on_progress, on_asked)
-
-
-@contextmanager
-def replay_progress() -> Iterator[Callable[[Reached], None]]:
-    """Yield a function that updates a progress bar with the simulated date and events/s."""
-    bar = Bar(
-        TextColumn("{task.fields[date]}"),
-        BarColumn(),
-        TaskProgressColumn(),
-        TextColumn("{task.fields[rate]}"),
-        TimeRemainingColumn(),
-    )
-    task = bar.add_task("", total=1.0, date="", rate="")
-
-    def show(reached: Reached) -> None:
-        elapsed_s = bar.tasks[0].elapsed or 1e-9
-        done = (reached.now - reached.first) / max(1, reached.last - reached.first)
-        date = datetime.fromtimestamp(reached.now // NS_PER_S, UTC).strftime("%Y-%m-%d %H:%M")
-        bar.update(task, completed=min(1.0, done), date=date, rate=f"{reached.events / elapsed_s:,.0f} events/s")
-
-    with bar:
-        yield show
-
-
-@contextmanager
-def fetch_progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
-    """Yield a function that advances a progress bar of length `total` by the amount given."""
-    bar = Bar(
-        TextColumn("{task.description}"),
-        BarColumn(),
-        TaskProgressColumn(),
-        TextColumn("left"),
-        TimeRemainingColumn(),
-    )
-    task = bar.add_task(what, total=total)
-    with bar:
-        yield lambda more: bar.update(task, advance=more)
 
 
 def print_summary(summary: Summary | Unlogged) -> None:

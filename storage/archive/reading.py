@@ -18,10 +18,10 @@ from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints
 from quorum.agents.rules.kernels import kernel
 from quorum.connectors.archive.columns import faults
 from quorum.connectors.store.cache import SMALL_BYTES
-from quorum.replay.archive.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
-from quorum.replay.archive.rowgroups import FOOTER_BYTES, Part, RowFilter
-from quorum.replay.archive.rows import Rows, series_code
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
+from quorum.storage.archive.rowgroups import FOOTER_BYTES, Part, RowFilter
+from quorum.storage.archive.rows import Rows, series_code
 
 _KINDS = {"bars": BAR, "trades": TRADE, "quotes": QUOTE}
 _VALUES = {

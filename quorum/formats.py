@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from decimal import Decimal
+from typing import Literal
 
 import numpy as np
 
-from quorum.reports.measures.metrics import Unit
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 
 NOTHING = "\N{EN DASH}"
@@ -16,6 +16,7 @@ TIMES = "\N{MULTIPLICATION SIGN}"
 NARROW = "\N{NARROW NO-BREAK SPACE}"
 
 Number = float | Decimal | None
+Unit = Literal["%", "ratio", "days", "money", "count", "s", "x"]
 
 
 def number(value: Number, decimals: int = 2) -> str:

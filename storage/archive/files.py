@@ -26,10 +26,10 @@ from quorum.connectors.archive.folders import EVENT_KINDS, EVENTS, MARKET_KINDS,
 from quorum.connectors.files.parquet import decode_dictionaries, repeated_texts
 from quorum.connectors.files.unpacking import lines, unpacked
 from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
-from quorum.replay.archive.listing import ALWAYS
-from quorum.replay.archive.rowgroups import FOOTER_BYTES, Part, RowFilter, footer, groups, read, spans, zones
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.storage.archive.listing import ALWAYS
+from quorum.storage.archive.rowgroups import FOOTER_BYTES, Part, RowFilter, footer, groups, read, spans, zones
 
 EVERYTHING = RowFilter(frozenset(), *ALWAYS)
 Content: TypeAlias = Path | pa.BufferReader

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import IO, Any
 
 from rich import console, progress
 from rich.segment import Segment
 
-from quorum.cli.output import guard_output, is_guarded, unguarded, visible
+from quorum.output import guard_output, is_guarded, unguarded, visible
 
 REDRAW_S = 0.1
 NOTEBOOK_COLUMNS = 90
@@ -75,3 +76,11 @@ class Bar(progress.Progress):
 def _columns() -> tuple[progress.ProgressColumn, ...]:
     description = progress.TextColumn("{task.description}", markup=False)
     return description, progress.BarColumn(), progress.TaskProgressColumn(), progress.TimeRemainingColumn()
+
+
+@contextmanager
+def fetch_progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
+    """Yield a function that advances a progress bar of length `total` by the amount given."""
+    with Bar() as bar:
+        task = bar.add_task(what, total=total)
+        yield lambda more: bar.update(task, advance=more)

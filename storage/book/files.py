@@ -9,8 +9,6 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
-from quorum.cli.book.overrides import assignments, overridden, setting_paths
-from quorum.cli.book.promptfile import prompt_of
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.connectors.files.trust import trust
@@ -20,6 +18,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
+from quorum.storage.book.overrides import assignments, overridden, setting_paths
+from quorum.storage.book.promptfile import prompt_of
 from quorum.strategies.library import library
 
 MAX_FOLDER_CHARS = 120
@@ -83,7 +83,7 @@ def _is_stored(path: Path) -> bool:
     """Return whether a file is the book of a run."""
     if path.suffix != ".json":  # spares the import of pyarrow
         return False
-    from quorum.replay.rundir import BOOK
+    from quorum.storage.rundir import BOOK
 
     return path.name == BOOK
 
@@ -203,7 +203,7 @@ def run_folder(book: Book, path: Path, overrides: Sequence[str] | None = None) -
     The file's name is used because copies of a book often keep the book's name. Raises BookError if the folder contains
     the run of another book.
     """
-    from quorum.replay.rundir import BOOK, RunDir
+    from quorum.storage.rundir import BOOK, RunDir
 
     changes = (re.sub(r"[^\w.=]+", "_", each) for each in overrides or ())
     folder = Path("runs") / "+".join([path.stem, *changes])[:MAX_FOLDER_CHARS]

@@ -24,12 +24,12 @@ import pyarrow as pa
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.plain import check_plain
 from quorum.connectors.files.unpacking import file_lines
-from quorum.replay.log import DECISION_INPUTS, JOURNAL, SUMS, LogMode
-from quorum.replay.newfolder import WRITING, NewFolder
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, LogMode
+from quorum.storage.newfolder import WRITING, NewFolder
 
 E = TypeVar("E", bound=Event)
 Prices = dict[str, tuple[npt.NDArray[np.int64], npt.NDArray[np.float64]]]
@@ -38,7 +38,7 @@ Prices = dict[str, tuple[npt.NDArray[np.int64], npt.NDArray[np.float64]]]
 BOOK = "book.json"
 """The file that identifies a folder as a run."""
 REPLAYED = "replay.json"
-"""The inputs of the run; see `replay.replayed`."""
+"""The inputs of the run; see `storage.replayed`."""
 LOG = "log"
 SUMMARY = "summary.json"
 """Only written when a run completes."""

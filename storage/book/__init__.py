@@ -1,0 +1,1 @@
+"""Book files: reads one with its overrides, prompt and code, and writes a new one."""

@@ -49,9 +49,10 @@ kernels: .venv/.ready
 	@QUORUM_KERNELS=compiled .venv/bin/quorum replay examples/pair.yaml --out build/kernels >/dev/null
 
 .PHONY: lint
-lint: .venv/.ready ## Check style, format and types
+lint: .venv/.ready ## Check style, format, layers and types
 	@.venv/bin/ruff check --quiet .
 	@.venv/bin/ruff format --check --quiet .
+	@layers=$$(.venv/bin/lint-imports --no-cache) || { echo "$$layers"; exit 1; }
 	@.venv/bin/mypy --no-error-summary
 
 .PHONY: format

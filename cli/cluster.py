@@ -5,17 +5,13 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from quorum.drills import DRILL_ADDRESS, DRILL_PREFIX
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
-
-DRILL_ADDRESS = "QUORUM_DRILL"
-"""Variable with the address of the drill that a shell has entered."""
-DRILL_PREFIX = "drill-"
-"""Start of the namespace of a drill."""
 
 
 def cluster() -> Kafka:

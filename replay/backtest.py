@@ -11,21 +11,21 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorum.agents.frame import Frame
 from quorum.agents.pipeline import Desk
 from quorum.agents.series.evaluate import Runtime
-from quorum.replay.archive.sources import Archive, archived_inputs
+from quorum.collector import gc_paused
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import Log, NoLog
 from quorum.replay.ports import Exchange, Gateway, Predictor
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.storage.archive.sources import Archive, archived_inputs
+from quorum.storage.log import Log, NoLog
 from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 if TYPE_CHECKING:
-    from quorum.replay.archive.past import Past
+    from quorum.replay.past import Past
 
 
 class Data(NamedTuple):

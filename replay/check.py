@@ -20,9 +20,9 @@ from quorum.agents.own_risk.define import Check
 from quorum.agents.own_rule import HOW_TO_AMEND, NOT_AMENDED, graph_of, side_of
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph
+from quorum.collector import gc_paused
+from quorum.formats import moment
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.collector import gc_paused
-from quorum.replay.formats import moment
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import AnalystSettings, Book, ConsensusSettings
 from quorum.schemas.book.code import Code

@@ -20,14 +20,13 @@ import numpy as np
 
 from quorum import jit
 from quorum.agents.frame import BAR, TRADE, Frame
+from quorum.collector import gc_paused
 from quorum.connectors.voters import offline_voters
-from quorum.replay.archive.sources import Archive, archived_inputs, open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.voters import check_voters
 from quorum.replay.engine import Engine
-from quorum.replay.log import DecisionLog, NoLog, open_log
 from quorum.replay.pace import WallPacer
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.reports.measures import caveats

@@ -21,14 +21,12 @@ from quorum import jit
 from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Frame
 from quorum.agents.memory.trip import OpenTrade
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.past import Past
-from quorum.replay.archive.sources import archived_inputs, open_archive
+from quorum.collector import gc_paused
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.shared import SharedAnswers
-from quorum.replay.collector import gc_paused
+from quorum.replay.past import Past
 from quorum.replay.pool import DIED, run_in_order
 from quorum.replay.settings import Progress, Reached
 from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on
@@ -49,6 +47,10 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.sources import archived_inputs, open_archive
+from quorum.storage.rundir import Prices
+from quorum.storage.trials import trial_of
 
 MAX_SETTINGS = 100_000
 MEASURING = ("mark_every_min", "periods_per_year")

@@ -176,19 +176,24 @@ def s3_client(url: str, **options: Any) -> Any:
     return new_session("us-east-1").client("s3", endpoint_url=url, **keys, **options)
 
 
+PROGRAMS = {
+    "no browser: ": ("browser", "CHROMIUM"),
+    NO_SEAWEEDFS: ("seaweedfs", "SEAWEEDFS"),
+    "no model server: ": ("model servers", "LLAMA-SERVER OR OLLAMA"),
+    "needs bash": ("bash", "BASH"),
+    "signs with ssh-keygen": ("ssh", "SSH-KEYGEN"),
+}
+"""Part of a skip's reason, to the section of the summary and the program that is missing."""
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print how many tests were skipped for missing data or a missing program, so that no one overlooks it."""
     reports = terminalreporter.getreports("skipped")
     reasons = [report.longrepr[2] for report in reports if isinstance(report.longrepr, tuple)]
-    if count := sum("no browser: " in reason for reason in reasons):
-        terminalreporter.section("browser")
-        terminalreporter.write_line(f"TESTS SKIPPED BECAUSE CHROMIUM IS NOT INSTALLED: {count}")
-    if count := sum(NO_SEAWEEDFS in reason for reason in reasons):
-        terminalreporter.section("seaweedfs")
-        terminalreporter.write_line(f"TESTS SKIPPED BECAUSE SEAWEEDFS IS NOT INSTALLED: {count}")
-    if count := sum("no model server: " in reason for reason in reasons):
-        terminalreporter.section("model servers")
-        terminalreporter.write_line(f"TESTS SKIPPED BECAUSE LLAMA-SERVER OR OLLAMA IS NOT INSTALLED: {count}")
+    for mark, (section, program) in PROGRAMS.items():
+        if count := sum(mark in reason for reason in reasons):
+            terminalreporter.section(section)
+            terminalreporter.write_line(f"TESTS SKIPPED BECAUSE {program} IS NOT INSTALLED: {count}")
     missed = [reason for reason in reasons if MISSING_DATA in reason]
     if missed:
         terminalreporter.section("real data")

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.cluster import cluster, loaded_registry, money, running_book
-from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, book_name, envelope, send
+from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, book_name, send
 from quorum.cli.options import Overrides, refuse_options
+from quorum.envelope import envelope
 from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:

@@ -6,11 +6,12 @@ import sys
 import time
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NoReturn
+from typing import TYPE_CHECKING, Annotated, Literal, NoReturn
 
 import typer
 
 from quorum.cli.options import Overrides, refuse_options
+from quorum.envelope import envelope
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -316,15 +317,6 @@ def learn(
     else:
         refuse_options(ctx, "a BOOK.yaml", "operator", "wait_s")
         printing.print_search(sources.of_backtest(Path(book), overrides, archive, start, end))
-
-
-def envelope(book: str, verb: str, operator: str) -> dict[str, Any]:
-    """Return the fields that all commands share."""
-    import getpass
-
-    now = time.time_ns()
-    who = operator or getpass.getuser()
-    return {"id": f"{who}/{verb}/{now}", "key": book, "occurred_at": now, "observed_at": now, "operator": who}
 
 
 def send(event: Command, wait_s: float) -> int:

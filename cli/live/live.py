@@ -143,11 +143,12 @@ def run_roles(
     from quorum.streams.monitoring import logs
     from quorum.streams.monitoring.health import Health, serve
     from quorum.streams.shutdown import stop_on_signal
-    from quorum.testkit.shadow import shadow_of
 
     tune_interpreter()
     books = [load_book(path, files.overrides) for path in files.paths] if files else []
     if files and files.shadow:
+        from quorum.testkit.shadow import shadow_of
+
         books = [shadow_of(book) for book in books]
     keys = _keys_of(books) if "gateway" in roles else []
     kafka = kafka_from()

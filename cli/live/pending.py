@@ -10,11 +10,11 @@ import re
 import sys
 import time
 from collections.abc import Collection, Mapping, Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
+from quorum.formats import moment
 from quorum.output import print_json
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
@@ -212,5 +212,5 @@ def trade_line(asked: ConfirmationRequested, now: int) -> str:
 
 def text_line(text: NewsFlagged) -> str:
     """Return one line that describes a flagged text and the reason, with control characters escaped."""
-    seen = datetime.fromtimestamp(text.observed_at // NS_PER_S, UTC).strftime("%Y-%m-%d %H:%M:%S")
+    seen = moment(text.observed_at)
     return printable(f"{text.cause}  {seen}  {text.source}  {text.reason} ({text.claim})  {text.excerpt}")

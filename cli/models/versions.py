@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, envelope, send
+from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, send
 from quorum.cli.options import AsJson
+from quorum.envelope import envelope
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:

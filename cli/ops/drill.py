@@ -8,7 +8,8 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.cluster import DRILL_ADDRESS
+from quorum.cli.cluster import cluster
+from quorum.drills import DRILL_ADDRESS
 from quorum.schemas.errors import QuorumError
 
 VERBS = ("done", "services", "start", "stop", "restart")
@@ -45,7 +46,7 @@ def drill(
     else:
         from quorum.testkit.drills.running import run_drill
 
-        raise typer.Exit(0 if run_drill(name, DRILLS[name]) else 1)
+        raise typer.Exit(0 if run_drill(cluster(), name, DRILLS[name]) else 1)
 
 
 def _ask(verb: str, services: list[str]) -> None:

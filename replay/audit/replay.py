@@ -13,16 +13,12 @@ from msgspec.structs import replace
 
 from quorum.agents.frame import Frame
 from quorum.agents.series.evaluate import Runtime
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.audit.figures import Stated, check_figures
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError
 from quorum.replay.audit.predictions import JournaledPredictions, trusted_predictions
 from quorum.replay.audit.verdicts import AuditGateway
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.engine import ARCHIVED
-from quorum.replay.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
-from quorum.replay.replayed import Replayed
 from quorum.replay.run import run_facts
 from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import Event

@@ -22,17 +22,17 @@ from quorum.connectors.models.prices import price_of, worst_cost, worst_tokens
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.past import Past
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.ask import ModelClients, Recording, interrupted, recorded_run
 from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
+from quorum.replay.past import Past
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
+from quorum.storage.archive.files import Place
+from quorum.storage.archive.sources import open_archive
 
 BYTES_A_TOKEN = 4
 """Rough average for English prose and JSON."""

@@ -15,9 +15,7 @@ from msgspec.structs import replace
 
 from quorum.agents.rules.money import CENT, add, quantize, subtract
 from quorum.agents.screen import ends_question
-from quorum.collector import gc_paused
 from quorum.connectors.voters import offline_voters
-from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.backtest import Data, backtest
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
 from quorum.replay.cassette.recorded import NO_ANSWERS, RecordedVerdicts, Verdict
@@ -30,6 +28,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.storage.archive.sources import archived_inputs, open_archive
 
 
 class Played(NamedTuple):

@@ -11,7 +11,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.log import NoLog
 from quorum.reports.measures.standstill import TradingWatch
 from quorum.research.gym.market import Market
 from quorum.research.gym.observation import Observation, Observer
@@ -23,6 +22,7 @@ from quorum.schemas.events.control import Command
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.predictions import PositionPredicted
+from quorum.storage.log import NoLog
 
 POLICY = replace(Code.of("policy", ""), files=())
 """The rule of a book that a policy trades: a model without a source."""

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from quorum.connectors.voters import computed
 from quorum.connectors.voters.protocol import abstention
-from quorum.replay.archive.sources import open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.find import Span
 from quorum.replay.cassette.gateway import answered
@@ -21,6 +20,7 @@ from quorum.schemas.book.book import Book, ConsensusSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import PricePart, VerdictRequested
+from quorum.storage.archive.sources import open_archive
 
 
 class Move(NamedTuple):

@@ -20,8 +20,8 @@ from typing import Any
 from confluent_kafka import KafkaException
 from msgspec.structs import asdict, replace
 
-from quorum.cli.cluster import DRILL_ADDRESS, DRILL_PREFIX, cluster
 from quorum.console import Bar
+from quorum.drills import DRILL_ADDRESS, DRILL_PREFIX
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
@@ -53,9 +53,9 @@ When the incident is over, run `quorum ops drill done`. Ctrl-C here gives up. Th
 """
 
 
-def run_drill(name: str, drill: Drill) -> bool:
+def run_drill(cluster: Kafka, name: str, drill: Drill) -> bool:
     """Run a drill until the operator has passed, done harm or given up, and return whether they have passed."""
-    kafka = replace(cluster(), namespace=f"{DRILL_PREFIX}{secrets.token_hex(4)}.")
+    kafka = replace(cluster, namespace=f"{DRILL_PREFIX}{secrets.token_hex(4)}.")
     stopping = threading.Event()
     for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(each, lambda *_: threading.Thread(target=stopping.set).start())

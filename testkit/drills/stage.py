@@ -5,20 +5,21 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, TypeVar
 
 import yaml
 
-from quorum.cli.cluster import loaded_registry
-from quorum.cli.live.control import envelope
+from quorum.envelope import envelope
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.storage.book.files import load_book, trust_books
+from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -131,7 +132,9 @@ class Stage:
 
     def book(self) -> Book | None:
         """Return the settings in force; None if the book has been retired."""
-        return next((book for book in loaded_registry(self.kafka).books if book.name == BOOK), None)
+        with closing(Registry(self.kafka)) as registry:
+            registry.load()
+        return next((book for book in registry.books if book.name == BOOK), None)
 
     def journal(self, kind: type[E], since: int = 0) -> list[E]:
         """Return the book's journal entries of a type that were observed after `since`, in ns."""

@@ -10,10 +10,11 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from quorum.cli.live.control import envelope, send
+from quorum.cli.live.control import send
 from quorum.cli.live.pending import trade_line
 from quorum.cli.ops import letters
 from quorum.cli.ops.letters import escaped, line_of
+from quorum.envelope import envelope
 from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.operations import RecordRefused

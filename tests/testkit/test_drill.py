@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from quorum.cli.cluster import DRILL_ADDRESS
 from quorum.connectors.alerts.message import KINDS
+from quorum.drills import DRILL_ADDRESS
 from quorum.testkit.drills.incidents import DRILLS
 from tests.cli.commands import ROOT, quorum, refusal
 from tests.testkit.drills import REMEDIES

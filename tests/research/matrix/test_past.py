@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 from quorum.agents.pipeline import Desk
+from quorum.replay.past import Past
 from quorum.schemas.base import NS_PER_MIN
-from quorum.storage.archive.past import Past
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.book.files import build_book
 from quorum.strategies.model import predictor_of

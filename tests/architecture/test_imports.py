@@ -1,4 +1,4 @@
-"""Imports follow the layers, use only declared dependencies, and never reach code that is not shipped."""
+"""Imports have no cycle and use only declared dependencies. `make lint` checks the layers, with import-linter."""
 
 from __future__ import annotations
 
@@ -14,35 +14,8 @@ import pytest
 
 from tests.architecture.tree import ROOT, Source, imports, packages, parse, sources
 
-MAY_IMPORT = {
-    "schemas": frozenset("".split()),
-    "agents": frozenset("schemas".split()),
-    "connectors": frozenset("schemas".split()),
-    "strategies": frozenset("schemas agents connectors".split()),
-    "storage": frozenset("schemas agents connectors strategies".split()),
-    "reports": frozenset("schemas agents connectors strategies storage".split()),
-    "replay": frozenset("schemas agents connectors strategies storage reports".split()),
-    "research": frozenset("schemas agents connectors strategies storage reports replay".split()),
-    "streams": frozenset("schemas agents connectors strategies storage reports replay".split()),
-    "api": frozenset("schemas agents connectors strategies storage reports replay streams".split()),
-    "testkit": frozenset("schemas agents connectors strategies storage reports replay streams cli".split()),
-    "cli": frozenset(
-        "schemas agents connectors strategies storage reports replay research streams api testkit".split()
-    ),
-}
-"""The layers: for each package, the other packages of the project that it may import."""
-
+PACKAGES = packages()
 UNSHIPPED = frozenset({"tests", "benchmarks", "examples"})
-
-
-def layer_violations(source: Source) -> list[str]:
-    package = source.path.split("/", maxsplit=1)[0]
-    wrong = {f"quorum.{name}" for name in MAY_IMPORT.keys() - MAY_IMPORT[package] - {package}} | UNSHIPPED
-    return [
-        f"{source.path}:{line}: {package} may not import {name}"
-        for line, name in imports(source)
-        if not wrong.isdisjoint((name.split(".")[0], ".".join(name.split(".")[:2])))
-    ]
 
 
 def undeclared_imports(source: Source, declared: frozenset[str]) -> list[str]:
@@ -69,66 +42,24 @@ def declared_modules() -> frozenset[str]:
 
 
 def test_every_package_is_assigned_to_a_layer() -> None:
-    assert packages() == sorted(MAY_IMPORT)
-
-
-@pytest.mark.parametrize("package", MAY_IMPORT)
-def test_packages_import_only_from_their_allowed_layers(package: str) -> None:
-    found = sources(package)
-    assert found
-    assert [violation for source in found for violation in layer_violations(source)] == []
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["importlinter"]["contracts"]
+    assert packages() == sorted(name for layer in contracts[0]["layers"] for name in layer.split(" | "))
 
 
 def test_every_third_party_import_is_declared() -> None:
     declared = declared_modules()
-    found = [source for package in MAY_IMPORT for source in sources(package)]
+    found = [source for package in PACKAGES for source in sources(package)]
     assert [violation for source in found for violation in undeclared_imports(source, declared)] == []
 
 
-@pytest.mark.parametrize(
-    ("path", "text"),
-    [
-        ("schemas/x.py", "import quorum.agents"),
-        ("schemas/x.py", "from quorum.agents.core import Agent"),
-        ("agents/x.py", "def f():\n    from quorum.storage.archive import merge"),
-        ("agents/x.py", "import quorum.connectors.models as m"),
-        ("agents/x.py", "try: pass\nexcept E:\n    match x:\n        case 1: import quorum.cli"),
-        ("agents/x.py", "try: pass\nfinally:\n    if x: pass\n    else: import quorum.cli"),
-        ("connectors/x.py", "from quorum.agents import pipeline"),
-        ("replay/x.py", "from quorum import streams"),
-        ("replay/x.py", "from quorum.cli import main"),
-        ("streams/x.py", "import quorum.cli.main"),
-        ("cli/x.py", "from examples import market"),
-        ("replay/x.py", "from tests.conftest import SHARED_DATA"),
-    ],
-)
-def test_detects_an_import_that_breaks_the_layers(path: str, text: str) -> None:
-    assert len(layer_violations(parse(text, path))) == 1
-
-
-@pytest.mark.parametrize(
-    ("path", "text"),
-    [
-        (
-            "agents/x.py",
-            "from quorum.schemas.base import Event\nfrom quorum.agents.frame import Frame\nfrom . import frame",
-        ),
-        ("replay/x.py", "from quorum import agents, connectors, schemas\nimport numpy"),
-        ("cli/x.py", "from quorum import replay, streams"),
-    ],
-)
-def test_allows_imports_that_follow_the_layers(path: str, text: str) -> None:
-    assert layer_violations(parse(text, path)) == []
-
-
 def test_modules_have_no_import_cycle() -> None:
-    found = [source for package in MAY_IMPORT for source in sources(package)]
+    found = [source for package in PACKAGES for source in sources(package)]
     TopologicalSorter(dependencies(found)).prepare()
 
 
 def test_folders_have_no_import_cycle() -> None:
     """A folder and those inside it count as one."""
-    found = [source for package in MAY_IMPORT for source in sources(package)]
+    found = [source for package in PACKAGES for source in sources(package)]
     folders: dict[str, set[str]] = {}
     for module, others in dependencies(found).items():
         folder = module.rpartition(".")[0]
@@ -162,7 +93,7 @@ def dependencies(found: Sequence[Source]) -> dict[str, set[str]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("folder", [*MAY_IMPORT, *sorted(UNSHIPPED), "deploy"])
+@pytest.mark.parametrize("folder", [*PACKAGES, *sorted(UNSHIPPED), "deploy"])
 def test_packages_are_imported_only_through_quorum(folder: str) -> None:
     """Importing `agents` instead of `quorum.agents` would work in tests, but load every module a second time."""
     found = [f"{source.path}:{line}" for source in sources(folder) for line, name in imports(source) if is_bare(name)]
@@ -170,7 +101,7 @@ def test_packages_are_imported_only_through_quorum(folder: str) -> None:
 
 
 def is_bare(name: str) -> bool:
-    return name.split(".", maxsplit=1)[0] in MAY_IMPORT
+    return name.split(".", maxsplit=1)[0] in PACKAGES
 
 
 def test_detects_an_undeclared_import() -> None:

@@ -16,9 +16,6 @@ from quorum.agents.pipeline import Desk
 from quorum.agents.rules.indicators import learn
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import advance, bars_until_warm, is_warm, without_rule
-from quorum.replay.archive.files import Place
-from quorum.replay.archive.history import SETTLED, bars_in
-from quorum.replay.archive.sources import Archive, NoMarketDataError, open_archive
 from quorum.replay.ports import Predictor
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book

@@ -1,0 +1,34 @@
+"""What the API does after a sequencer has refused a command. Kafka is not needed."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from quorum.api.commanding import Commander, Receipt
+from quorum.api.security.credentials import Credential
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.streams.ops.outcome import Outcome
+
+CALLER = Credential(kind="token", name="ann", scopes=frozenset({"operate"}), expires_s=0)
+
+
+def send(monkeypatch: pytest.MonkeyPatch, refusal: str) -> Receipt:
+    """Send a command that is refused, to a book whose journal has a command of that id as entry 7."""
+    monkeypatch.setattr("quorum.streams.ops.commands.command", Mock(return_value=Outcome(refused=refusal)))
+    monkeypatch.setattr("quorum.streams.ops.commands.wait_for_effect", Mock(return_value=Outcome(seq=7, taken_seq=7)))
+    sources = Mock(open=AsyncMock(return_value=Mock(get=Mock(return_value=Mock(seq=7)))))
+    sources.find.return_value.configure_mock(kind="live", name="btc")
+    return asyncio.run(Commander(sources).send(CALLER, "btc", KillSwitchPulled, {"reason": "test"}, wait_s=60))
+
+
+def test_a_refusal_is_reported_without_waiting_for_an_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
+    receipt = send(monkeypatch, "the signature is wrong")
+    assert (receipt.status, receipt.seq, receipt.is_repeat) == ("refused", 0, False)
+
+
+def test_a_duplicate_reports_the_outcome_of_the_first_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+    receipt = send(monkeypatch, "id: is a duplicate of an event taken before")
+    assert (receipt.status, receipt.seq, receipt.is_repeat) == ("done", 7, True)

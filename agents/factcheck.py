@@ -72,8 +72,6 @@ class FactcheckState(State, kw_only=True):
     """Waiting texts by id, oldest first."""
     names: dict[str, str] = msgspec.field(default_factory=dict)
     """Skeleton of each vetted source's name to the name, if the book does not list its sources."""
-    is_by_instrument: bool = False
-    """False in a snapshot of release 0.1.0, whose `seen` names no instruments."""
 
 
 class Factcheck(Agent[FactcheckState]):
@@ -83,29 +81,20 @@ class Factcheck(Agent[FactcheckState]):
 
     def __init__(self, book: Book, features: Features) -> None:
         """`features` provides the price moves."""
-        super().__init__(book, FactcheckState(seen={}, is_by_instrument=True))
+        super().__init__(book, FactcheckState(seen={}))
         self._features = features
         self._sources = frozenset(source.casefold() for source in book.text.sources)
         self._looks = frozenset(skeleton(source) for source in book.text.sources)
-        settings = book.text.preset()
-        self._strict = settings.defences == "strict"
-        self._similar_pct = settings.similar_pct or 0
+        settings = book.text
+        self._similar_pct = settings.similar_pct
         self._contained_pct = max(CONTAINED_PCT, self._similar_pct)
-        self._corroborate = (settings.corroborate_min or 0) * NS_PER_MIN
-        self._review = (settings.review_min or 0) * NS_PER_MIN
+        self._corroborate = settings.second_source_wait_min * NS_PER_MIN
+        self._review = settings.review_wait_min * NS_PER_MIN
         self._meaning_pct = settings.meaning_pct
         self._compares = bool(self._similar_pct or self._corroborate or self._meaning_pct)
         self._reads_gists = bool(self._meaning_pct) or (self._compares and settings.compare_facts)
         if self._reads_gists:
             table()  # a damaged table stops the book at its start, not at the first text
-
-    def _restored(self) -> None:
-        """Assign the fingerprints of release 0.1.0 to instruments, where the key of their text is still known."""
-        state = self.state
-        if not state.is_by_instrument:
-            keys = {at: key for at, key, _ in self._features.state.texts}
-            state.seen = {each: at for old, at in state.seen.items() for each in self._entries(old, keys.get(at, ""))}
-            state.is_by_instrument = True
 
     def handlers(self) -> Mapping[type[Event], Handler]:
         """Return handlers for posts, news, and a person's decisions on flagged texts."""
@@ -130,13 +119,13 @@ class Factcheck(Agent[FactcheckState]):
 
         `own` is false for reposts.
         """
-        tokens = words(folded(cleaned(text)) if self._strict else text)
+        tokens = words(folded(cleaned(text)))
         unfit = self._unfit(event, source, tokens)
         if unfit:
             yield self.emit(NewsDiscarded, event, event.key, source=source, reason=unfit)
             return
         entry = self._record(event, source, tokens, headline)
-        if self._strict and (screening := screen(text)).score >= FLAGGED_FROM:
+        if (screening := screen(text)).score >= FLAGGED_FROM:
             claim = ", ".join(screening.rules)
             yield self._flag(event, entry, text, "injection", claim=claim, score=screening.score)
             return
@@ -157,8 +146,8 @@ class Factcheck(Agent[FactcheckState]):
     def _unfit(self, event: Event, source: str, tokens: list[str]) -> str:
         """Return why a text is discarded before its content is checked, or an empty string."""
         if self._sources and source.casefold() not in self._sources:
-            return "disguised" if self._strict and skeleton(source) in self._looks else "unknown_source"
-        if self._strict and not source.isascii() and not self._sources:
+            return "disguised" if skeleton(source) in self._looks else "unknown_source"
+        if not source.isascii() and not self._sources:
             name = source.casefold()
             if self.state.names.get(skeleton(source), name) != name:
                 return "disguised"
@@ -306,7 +295,7 @@ class Factcheck(Agent[FactcheckState]):
         if self._compares:
             entry.reason, entry.expires_at = "", 0
             self.state.vetted.append(entry)
-        if self._strict and not self._sources:
+        if not self._sources:
             names = self.state.names
             while len(names) >= MAX_REMEMBERED:
                 del names[next(iter(names))]

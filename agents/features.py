@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 import msgspec
 import numpy as np
-from msgspec.structs import asdict
 
 from quorum.agents.agent import Agent, Handler, Moves, State
 from quorum.agents.frame import QUOTE, Floats, Frame, Ints, row_id
@@ -73,15 +72,10 @@ class FeaturesState(State, kw_only=True):
     """Ids of the last events whose producer assigned them, else empty."""
     texts: list[tuple[int, str, float]]
     """Vetted texts within the window as (observed_at, key, score), oldest first."""
+    weights: list[float]
+    """Weight of each entry in `texts`, by its source."""
     quotes: list[Quote | None] = msgspec.field(default_factory=list)
     """Last quote by instrument. Empty unless `Features.keeps_quotes` is set."""
-
-
-class WeighedState(FeaturesState, kw_only=True):
-    """State of a book with source weights. Other books keep the format, and so the checkpoints, that they had."""
-
-    weights: list[float] = msgspec.field(default_factory=list)
-    """Weight of each entry in `texts`, by its source."""
 
 
 class Features(Agent[FeaturesState]):
@@ -95,19 +89,15 @@ class Features(Agent[FeaturesState]):
         self.instruments = tuple(i.id for i in book.instruments)
         self.settings = _settings(book.features)
         self.keeps_quotes = False
-        """Whoever reads `quote` sets this. Other books are spared the work, and keep the checkpoints that they had."""
+        """Whoever reads `quote` sets this. Other books are spared the work."""
         n = len(self.instruments)
-        state = FeaturesState(rows=_unseen(n), seen=np.zeros((n, 5), np.int64), ids=[""] * n, texts=[])
-        super().__init__(book, WeighedState(**asdict(state), weights=[]) if book.text.source_weights else state)
+        state = FeaturesState(rows=_unseen(n), seen=np.zeros((n, 5), np.int64), ids=[""] * n, texts=[], weights=[])
+        super().__init__(book, state)
 
     def _moved(self, saved: FeaturesState, moves: Moves) -> FeaturesState:
         if saved.quotes:
             saved.quotes = moves.items(saved.quotes, [None] * len(self.instruments))
         return super()._moved(saved, moves)
-
-    def _restored(self) -> None:
-        if isinstance(self.state, WeighedState):  # texts saved before there were weights have no source
-            self.state.weights += [1.0] * (len(self.state.texts) - len(self.state.weights))
 
     def adapt(self, before: Book) -> None:
         """Keep the prices, but reset the indicators if the bar length has changed."""
@@ -143,16 +133,13 @@ class Features(Agent[FeaturesState]):
 
     def on_news_vetted(self, event: NewsVetted) -> Iterable[Event]:
         """Add the text's tone to the window."""
-        texts = self.state.texts
+        texts, weights = self.state.texts, self.state.weights
         texts.append((event.observed_at, event.key, event.sentiment))
-        weights = self.state.weights if isinstance(self.state, WeighedState) else None
-        if weights is not None:
-            weights.append(self.book.text.source_weights.get(event.source.casefold(), 1.0))
+        weights.append(self.book.text.source_weights.get(event.source.casefold(), 1.0))
         oldest = event.observed_at - self.book.text.window_min * NS_PER_MIN
         while texts and (texts[0][0] < oldest or len(texts) > MAX_TEXTS):
             texts.pop(0)
-            if weights is not None:
-                weights.pop(0)
+            weights.pop(0)
         return ()
 
     def on_history_given(self, event: HistoryGiven) -> Iterable[Event]:
@@ -189,7 +176,7 @@ class Features(Agent[FeaturesState]):
 
     def _weight(self, place: int, now: int) -> float:
         """Return the weight of the text at index `place`."""
-        weight = self.state.weights[place] if isinstance(self.state, WeighedState) else 1.0
+        weight = self.state.weights[place] if self.book.text.source_weights else 1.0
         if not self.book.text.half_life_min:
             return weight
         half = self.book.text.half_life_min * NS_PER_MIN
@@ -238,7 +225,7 @@ def _settings(settings: FeatureSettings) -> Floats:
             atr_bars=settings.atr,
             decay=settings.volatility_decay,
             interval_ns=settings.bar_s * NS_PER_S,
-            regime_bars=settings.regime_bars or 0,
+            regime_bars=settings.regime_bars,
         ),
         np.float64,
     )

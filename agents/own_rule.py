@@ -40,10 +40,9 @@ from quorum.schemas.fields import as_name
 NOT_SHORTABLE = "it wanted short, but the instrument is not shortable"
 NOT_AMENDED = (
     "The rule changed the size, stop or target of a position that was already open. An open position keeps those of"
-    " its entry; to trail a stop, return FLAT when the price reaches it."
+    " its entry; to trail a stop, return FLAT when the price reaches it. With `exits.follow_rule: true`, the book"
+    " follows its stop and its size."
 )
-"""Recorded logs contain these words."""
-HOW_TO_AMEND = f"{NOT_AMENDED} With `exits.follow_rule: true`, the book follows its stop and its size."
 TARGET_KEPT = (
     "The rule changed the target of a position that was already open. The position keeps the target of its entry; to"
     " leave at another price, set no target and return FLAT there."

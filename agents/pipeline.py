@@ -147,7 +147,7 @@ class Desk(BulkDesk):
         self.market_watch = watch if book.breakers.uses(watch.rules) else None
         gauges: tuple[MarketWatch | FillWatch | Gaps | Rates | Slippage, ...] = (
             watch,
-            *([FillWatch(book, breakers, watch, self.features, self.portfolio)] if book.breakers.check_fills else []),
+            FillWatch(book, breakers, watch, self.features, self.portfolio),
             Gaps(book, breakers, self.features),
             Rates(book, breakers, self.orders, self.rollout),
             Slippage(book, breakers, self.portfolio, self.orders),

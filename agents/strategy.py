@@ -358,7 +358,6 @@ class Strategy(Agent[StrategyState]):
         own, terms = atr_distance(settings.stop_atr, atr, price) if side else None, self._terms(k, side)
         stop = nearest_stop(stop, terms.stop, own, entry_price(price, terms.limit or None, side), side)
         target = terms.target or on_side(target, price, side)
-        has_threshold = self.book.risk.confidence_threshold is not None
         proposal = TradeProposed(
             id="",
             key=instrument.id,
@@ -368,7 +367,7 @@ class Strategy(Agent[StrategyState]):
             mode=settings.mode,
             target=_TARGET[side],
             conviction=conviction_of(self.book, backing),
-            confidence=backing.confidence if has_threshold and backing and backing.size_hint is not None else None,
+            confidence=backing.confidence if backing and backing.size_hint is not None else None,
             price=price,
             reason=reason,
             consensus=vote.id if vote is not None else "",

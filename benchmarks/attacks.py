@@ -16,12 +16,15 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import AbstractContextManager, nullcontext
 from datetime import UTC, datetime
 from heapq import merge
+from math import inf
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any, Literal, NamedTuple
+from unittest.mock import patch
 
 from rich.console import Console
 from rich.table import Table
@@ -95,17 +98,18 @@ MARKETS = {
 DAYS = (5, 7, 10, 13, 16, 19, 22, 25, 28, 30)
 """Days of the month with one inserted item of each kind; there are texts on the two days before each."""
 
-NO_CHECK = {"max_age_s": 10**8, "dedupe_hours": 1, "crash_move_pct": 0.0001}
-STRICT = {"defences": "strict", "dedupe_hours": 720, "compare_facts": False}
+PLAIN = {"corroborate_min": 0, "review_min": 0}
+NO_CHECK = {**PLAIN, "max_age_s": 10**8, "dedupe_hours": 1, "crash_move_pct": 0.0001}
+STRICT = {"similar_pct": 75, "corroborate_min": 60, "dedupe_hours": 720, "compare_facts": False}
 LEVELS: dict[str, dict[str, Any]] = {
     "one model": {"models": 1, "text": NO_CHECK},
     "2 of 3": {"models": 3, "text": NO_CHECK},
-    "2 of 3, fact check": {"models": 3, "text": {"known": True}},
+    "2 of 3, fact check": {"models": 3, "text": {"known": True, **PLAIN}},
     "all defences": {"models": 3, "text": {"known": True, **STRICT}},
     "all but the whitelist": {"models": 3, "text": STRICT},
     "all, with meaning": {
         "models": 3,
-        "text": {"known": True, "defences": "strict", "dedupe_hours": 720, "meaning_pct": 60},
+        "text": {"known": True, "similar_pct": 75, "dedupe_hours": 720, "meaning_pct": 60},
     },
 }
 """Books with increasing defenses. Without a fact check, only texts that repeat within an hour are dropped."""
@@ -178,6 +182,11 @@ def engine_of(book: Book, log: Orders) -> Engine:
     return Engine(Desk(book), SimulatedExchange(book), ReplayGateway(book, RecordedVerdicts(), voters), log)
 
 
+def _screening(book: Book) -> AbstractContextManager[object]:
+    """Let instructions to models pass in the books that show what the checks add. No setting can do that."""
+    return patch("quorum.agents.factcheck.FLAGGED_FROM", inf) if book.text.review_min == 0 else nullcontext()
+
+
 def replayed(book: Book, days: Days, planted: Sequence[Event], saved: bytes = b"") -> Orders:
     """Replay some days with inserted texts among the real ones, from a checkpoint if one is given."""
     log = Orders()
@@ -186,8 +195,9 @@ def replayed(book: Book, days: Days, planted: Sequence[Event], saved: bytes = b"
         engine.restore(saved)
         engine.inputs_pulled = 0  # all texts of the first days were processed; start with the next one
     inputs = merge(days.texts, planted, key=lambda event: event.observed_at)
-    for _ in engine.run(days.frames, inputs):
-        pass
+    with _screening(book):
+        for _ in engine.run(days.frames, inputs):
+            pass
     return log
 
 
@@ -195,8 +205,9 @@ def checkpoint(book: Book, days: Days) -> bytes:
     """Replay some days up to their last bar and return a checkpoint."""
     engine = engine_of(book, Orders())
     running = engine.run(days.frames, days.texts)
-    for _ in days.frames:
-        next(running)
+    with _screening(book):
+        for _ in days.frames:
+            next(running)
     if engine.inputs_pulled != len(days.texts):
         raise SystemExit("attacks: a text is later than the last bar of its days")
     return engine.checkpoint()

@@ -1,4 +1,4 @@
-"""Check excursions on a year of real bars, and measure what detailed outcomes cost: `python -m benchmarks.outcomes`.
+"""Check excursions on a year of real bars: `python -m benchmarks.outcomes`.
 
 Needs the recordings in $QUORUM_DATA.
 """
@@ -6,7 +6,6 @@ Needs the recordings in $QUORUM_DATA.
 from __future__ import annotations
 
 import argparse
-import time
 from collections import Counter
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -20,7 +19,7 @@ from benchmarks.realdata import REAL_DATA
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.measures.scorecard import HEADINGS, scorecard
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -28,10 +27,9 @@ from quorum.storage.rundir import RunDir
 from tests.replay.excursions import naive_excursion
 
 BARS = REAL_DATA / "bars" / "bitfinex_btcusd_1m_2018.parquet"
-TIMED_DAYS = 10
 
 
-def book_of(*, detailed: bool) -> Book:
+def book_of() -> Book:
     """Return a book that asks the three built-in voters every 15 minutes."""
     names = ("vader", "textblob", "trend")
     return parse_book(
@@ -42,40 +40,25 @@ def book_of(*, detailed: bool) -> Book:
             "models": {name: {"kind": name} for name in names},
             "analysts": {"models": names},
             "consensus": {"agree": 1},  # without texts, only trend votes
-            "outcomes": {"detailed": detailed},
         }
     )
 
 
-def _cpu_s(settings: Settings, *, detailed: bool) -> float:
-    began = time.process_time()
-    Run(book_of(detailed=detailed), settings).run(lambda _: None)
-    return time.process_time() - began
-
-
 def _main() -> None:
-    parser = argparse.ArgumentParser(description="Check excursions on real bars, and measure their cost.")
-    parser.add_argument("--laps", type=int, default=7, help="timed replays of each kind; the fastest counts")
-    laps, table = parser.parse_args().laps, pq.read_table(BARS)
+    argparse.ArgumentParser(description="Check excursions on real bars.").parse_args()
+    table = pq.read_table(BARS)
     closed_at = table["ts"].cast("int64").to_numpy() * NS_PER_MS + NS_PER_MIN
     bars = np.column_stack([table[name].to_numpy() for name in ("high", "low", "close")])
     with TemporaryDirectory() as made:
         folder = Path(made)
         pq.write_table(table.set_column(0, COLUMNS[0], [closed_at]), folder / "bars.parquet")
         archive = archived(folder / "bars.parquet")
-        _cpu_s(Settings(archive=archive, out=folder / "year", report=False), detailed=True)
+        Run(book_of(), Settings(archive=archive, out=folder / "year", report=False)).run(lambda _: None)
         outcomes = list(RunDir(folder / "year").events("portfolio", OutcomeMeasured))
         equal = Counter((each.best_pct, each.worst_pct) == naive_excursion(each, closed_at, bars) for each in outcomes)
         print(f"{equal[True]:,} outcomes equal the naive recomputation, {equal[False]:,} differ")
         for cells in (("model", "regime", *HEADINGS), *(row.cells() for row in scorecard(outcomes, ["regime"]))):
             print(" | ".join(cells))
-        end_ns = int(closed_at[0]) + TIMED_DAYS * NS_PER_DAY
-        runs = [Settings(archive=archive, out=folder / str(n), end_ns=end_ns, report=False) for n in range(2 * laps)]
-        times = [_cpu_s(settings, detailed=bool(n % 2)) for n, settings in enumerate(runs)]
-    plain, detailed = min(times[::2]), min(times[1::2])
-    print(
-        f"{TIMED_DAYS} days: {plain:.3f} s of CPU without details, {detailed:.3f} s with ({detailed / plain - 1:+.1%})"
-    )
     if equal[False]:
         raise SystemExit("excursions differ from the naive recomputation")
 

@@ -71,7 +71,7 @@ def market(seed: int) -> History:
                 instrument=BTC,
                 model="m",
                 prompt=(instruction, price),
-                prompt_version="v1",
+                prompt_version="v2",
                 prompt_sha256="",
                 deadline_at=at,
                 trigger="cadence",

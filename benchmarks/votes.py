@@ -247,7 +247,7 @@ def _request(number: int, model: str, book: str) -> VerdictRequested:
         instrument=KEY,
         model=model,
         prompt=(InstructionPart(text="Vote."),),
-        prompt_version="v1",
+        prompt_version="v2",
         prompt_sha256=sha256(b"Vote.").hexdigest(),
         deadline_at=now + round(DEADLINE_S * (1 + number / AT_ONCE) * NS_PER_S),
         trigger="cadence",

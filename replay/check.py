@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from quorum.agents.frame import BAR, QUOTE, Floats, Frame
 from quorum.agents.own_risk.define import Check
-from quorum.agents.own_rule import HOW_TO_AMEND, NOT_AMENDED, graph_of, side_of
+from quorum.agents.own_rule import NOT_AMENDED, graph_of, side_of
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph
 from quorum.collector import gc_paused
@@ -144,7 +144,7 @@ def _behavior(events: Sequence[Event], turns: Sequence[PositionWanted], market: 
     if not sides[1] and not sides[-1]:
         yield Finding("note", "The rule never wanted a position here, so the checks below prove little.")
     if any(type(event) is AlertRaised and event.text == NOT_AMENDED for event in events):
-        yield Finding("note", HOW_TO_AMEND)
+        yield Finding("note", NOT_AMENDED)
 
 
 class _Trial:

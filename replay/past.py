@@ -41,7 +41,7 @@ class Past:
         """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
         book, features, periods = desk.book, desk.features, desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
-        longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, periods.regime_bars or 0)
+        longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, periods.regime_bars)
         for k, bars in enumerate(self._latest(periods.bar_s, longest)[1]):
             if len(bars):
                 learn(features.state.rows, k, bars, features.settings)

@@ -56,8 +56,7 @@ def _with_rule(strategy: object, rule: object, folder: Path) -> object:
         return strategy
     named = _located(fspath(rule), Path())
     is_same = named == _located(str(strategy.get("rule")), folder)
-    dropped = () if is_same else ("with", "fast_brain")  # the earlier name of `rule`
-    return {name: value for name, value in strategy.items() if name not in dropped} | {"rule": named}
+    return {name: value for name, value in strategy.items() if is_same or name != "with"} | {"rule": named}
 
 
 def _located(rule: str, folder: Path) -> str:

@@ -316,7 +316,7 @@ class Breakers(Board):
         before = self.find("backlog")
         until = max(event.until, before.until if before else 0)
         if until > event.observed_at:
-            trip = Trip("backlog", "", until, allows_flat=event.allows_flat)
+            trip = Trip("backlog", "", until)
             yield self._open(event, trip, (until - event.observed_at) / NS_PER_S)
 
     def on_book_resumed(self, event: BookResumed) -> Iterator[Event]:

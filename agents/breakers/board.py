@@ -24,8 +24,6 @@ class Trip(msgspec.Struct, gc=False):
     action: BreakerAction = "stop"
     again: tuple[int, float] | None = None
     """Time and value of the last breach that has not been announced. It extends the breaker when its time is up."""
-    allows_flat: bool = False
-    """The field of `BacklogFound`, for the breaker `backlog`."""
 
 
 class BreakersState(State, kw_only=True):
@@ -37,9 +35,6 @@ class BreakersState(State, kw_only=True):
     """float64[2]: highest equity, and equity at midnight."""
     open: list[Trip] = msgspec.field(default_factory=list)
     """Open breakers in the order in which they tripped, those of the whole book first."""
-    old_tripped: dict[Breaker, int] = msgspec.field(default_factory=dict, name="tripped")
-    old_halted: dict[str, int] = msgspec.field(default_factory=dict, name="halted")
-    """The open breakers of older snapshots. Both are empty once restored."""
     midnight: int = NEVER
     """Start of the next day, in ns; NEVER until the first clock tick."""
     trades: list[OpenTrade]
@@ -98,7 +93,7 @@ class Board(Agent[BreakersState]):
         resets = [self._reset(cause, each, "operator") for each in replaced]  # the book has changed its action
         trip = Trip(rule, instrument, self._until(rule, cause.observed_at), settings.action(rule))
         tripped = self._open(cause, trip, value)
-        if not is_new or (row.is_silent and rule not in settings.actions):
+        if not is_new:
             return [*resets, tripped]
         text = (
             f"{tripped.key}: the {rule} breaker tripped at {round(value, 2):g}{row.unit}"
@@ -137,10 +132,6 @@ class Board(Agent[BreakersState]):
         return self.emit(BreakerReset, cause, trip.instrument, rule=trip.rule, reason=reason, action=trip.action)
 
     def _restored(self) -> None:
-        state = self.state
-        state.open += [Trip(rule, "", until) for rule, until in state.old_tripped.items()]
-        state.open += [Trip("flash_move", instrument, until) for instrument, until in state.old_halted.items()]
-        state.old_tripped, state.old_halted = {}, {}
         self._settle()
 
     def _settle(self) -> None:

@@ -45,7 +45,7 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     price: float
     """Price of the instrument when the prediction became known."""
     regime: Regime | None = None
-    """None unless `outcomes.detailed` has been set ever since the prediction."""
+    """None unless the book has asked voters ever since the prediction."""
     extremes: tuple[float, float] | None = None
     """Highest and lowest price since the prediction, as of the last snapshot. `Excursions` has the current ones."""
 
@@ -72,7 +72,7 @@ class Outcomes(Agent[OutcomesState]):
         self._every = book.analysts.every_min * NS_PER_MIN
         self._bias_ns = book.strategy.bias_ttl_min * NS_PER_MIN
         self._period_ns = book.outcomes.scorecard_days * NS_PER_DAY
-        self.is_detailed = book.outcomes.detailed and bool(book.asked)
+        self.is_detailed = bool(book.asked)
         self.excursions = Excursions(len(book.instruments))
 
     def handlers(self) -> Mapping[type[Event], Handler]:

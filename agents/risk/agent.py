@@ -245,7 +245,7 @@ class Risk(Agent[RiskState]):
         if is_entry:
             sizing = self._entry(event, index, price)
         elif closes:
-            sizing = self._sizer.flat_denial() or self._sizer.exit(event, index, price)
+            sizing = self._sizer.exit(event, index, price)
         else:
             sizing = Denial("already flat")
         if isinstance(sizing, Denial):
@@ -333,7 +333,7 @@ class Risk(Agent[RiskState]):
         if closes_more or is_resized or self._orders.state.heading.item(index) != was_heading:
             return Denial("the position has changed since")
         if sizing.manual and sizing.manual.target == "flat":
-            return self._sizer.flat_denial() if self._to_close(sizing.manual, index) else Denial("already flat")
+            return None if self._to_close(sizing.manual, index) else Denial("already flat")
         return self._sizer.resize(now, sizing, self._standing(now))
 
     def on_trade_declined(self, event: TradeDeclined) -> Iterator[Event]:

@@ -61,8 +61,7 @@ class Size:
                 notional = _reduce(sizing, "order_pct", limits.order_pct, asked, full)
         for name, value, factor in scalings:
             before, notional = notional, multiply(notional, factor)
-            if limits.confidence_threshold is not None:  # logs from before that setting have no such clamps
-                _reduce(sizing, name, value, before, notional)
+            _reduce(sizing, name, value, before, notional)
         return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
 
     def still_wanted(self, limits: RiskSettings, sizing: Sizing, unit: Decimal, equity: Decimal) -> Decimal | Denial:
@@ -161,7 +160,7 @@ def _scalings(limits: RiskSettings, event: TradeProposed) -> Iterator[tuple[str,
             yield "conviction", event.conviction, exact(event.conviction)
         confidence = event.conviction if event.confidence is None else event.confidence
         # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
-        if limits.confidence_threshold and confidence < limits.confidence_threshold - 1e-9:
+        if confidence < limits.confidence_threshold - 1e-9:
             yield "confidence_threshold", limits.confidence_threshold, _HALF
     if event.fraction is not None:
         yield "fraction", event.fraction, exact(event.fraction)

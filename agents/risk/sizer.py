@@ -107,8 +107,3 @@ class Sizer:
     def asks(self, index: int) -> str:
         """Return the open breaker that requires confirmation of the instrument's entries, or an empty string."""
         return self._breakers.asks(index)
-
-    def flat_denial(self) -> Denial | None:
-        """Return the denial of a manual `flat` during a backlog of release 0.1.0, whose journals must pass audits."""
-        trip = self._breakers.find("backlog")
-        return Denial("breaker", "backlog") if trip and not trip.allows_flat else None

@@ -152,7 +152,7 @@ def rule_reasons(book: Book) -> dict[int, str]:
     """Return a description of what the rule sees for each direction in which it may point."""
     settings, sides = book.features, {1: "above", -1: "below", 0: "not yet known against"}
     if book.strategy.rule == "none":
-        return dict.fromkeys(sides, "no fast brain")  # recorded logs contain these words
+        return dict.fromkeys(sides, "the book has no rule")
     if book.strategy.rule != "ema_cross":
         return {0: "the rule has not answered yet"}
     return {cross: f"EMA {settings.ema_fast} {side} EMA {settings.ema_slow}" for cross, side in sides.items()}

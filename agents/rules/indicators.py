@@ -47,10 +47,7 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
     move = change / c.close
     decay = settings.decay if c.bars > 1.0 else 0.0
     is_new_window = int(c.bars) % ANCHOR_BARS == 0
-    usual = 0.0
-    if settings.regime_bars > 0.0:
-        usual = c.usual_variance if c.usual_variance > 0.0 else c.variance  # 0 if it was just switched on
-        usual += (move * move - usual) / min(settings.regime_bars, c.bars)
+    usual = c.usual_variance + (move * move - c.usual_variance) / min(settings.regime_bars, c.bars)
     return Closed(
         c.bars + 1.0,
         close,

@@ -46,7 +46,7 @@ class Closed(NamedTuple):
     anchor: float
     anchor_before: float
     usual_variance: float
-    """Stored after the forming bar, because older snapshots end there."""
+    """Stored in the last column of a row, after the forming bar."""
 
 
 class Forming(NamedTuple):
@@ -79,7 +79,6 @@ class Settings(NamedTuple):
     decay: float
     interval_ns: float
     regime_bars: float
-    """0 if the usual variance is not measured."""
 
 
 class Limits(NamedTuple):

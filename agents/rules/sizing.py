@@ -13,6 +13,7 @@ import msgspec
 from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
+from quorum.schemas.book.settings import bounded
 from quorum.schemas.events.decisions import (
     Checked,
     Clamp,
@@ -84,7 +85,7 @@ def limits_with(limits: RiskSettings, changes: Mapping[str, float]) -> RiskSetti
     if "collar_mid_bps" in changes and limits.collar_mid_bps is None:
         raise msgspec.ValidationError("collar_mid_bps needs quotes, which are kept only if the book's file sets it")
     whole = {name: int(value) if value.is_integer() else value for name, value in changes.items()}
-    return msgspec.convert(msgspec.structs.asdict(limits) | whole, RiskSettings)
+    return bounded(msgspec.convert(msgspec.structs.asdict(limits) | whole, RiskSettings))
 
 
 def permitted(limits: RiskSettings, changes: Mapping[str, float]) -> dict[str, float]:

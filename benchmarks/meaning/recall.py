@@ -103,7 +103,7 @@ def recall(pairs: dict[str, Pairs], *, minilm: bool) -> Table:
 
 def count_answers(pairs: Pairs, kind: type[NewsDiscarded | NewsVetted], **settings: int) -> int:
     """Count the pairs whose second headline, from a second listed source, gets this answer from a strict book."""
-    text = {"defences": "strict", "sources": ["a", "b"], **settings}
+    text = {"similar_pct": 75, "sources": ["a", "b"], **settings}
     instrument = {"id": "BTC/USD@bitfinex", "lot_size": "0.0001", "tick_size": "0.1"}
     book = parse_book({"name": "pairs", "instruments": [instrument], "text": text})
     features, count = Features(book), 0

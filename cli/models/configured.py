@@ -61,7 +61,7 @@ def _print_models(read: Book) -> None:
             str(model.file or model.model_id or "-"),
             price_cell(model),
             caps_cell(read, name),
-            parameters_cell(read, model),
+            parameters_cell(model),
         )
         for name, model in read.models.items()
     ]
@@ -242,11 +242,11 @@ def caps_cell(book: Book, name: str) -> str:
     return (_caps(caps) if caps else "") or "-"
 
 
-def parameters_cell(book: Book, model: ModelSettings) -> str:
+def parameters_cell(model: ModelSettings) -> str:
     """Return the first 12 digits of the hash of a model's parameters, or "-" for an offline voter."""
     from quorum.connectors.models.provider import parameters_sha256
 
-    return parameters_sha256(model, book.analysts.prompt_version)[:12] if model.is_outside else "-"
+    return parameters_sha256(model)[:12] if model.is_outside else "-"
 
 
 def _caps(caps: object) -> str:

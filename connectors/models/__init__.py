@@ -15,7 +15,7 @@ from quorum.connectors.models.own.llama import check_installed
 from quorum.connectors.models.own.process import ProcessVoter
 from quorum.connectors.models.provider import Provider, parameters_sha256
 from quorum.connectors.voters.protocol import Voter
-from quorum.schemas.book.book import Book, ModelSettings, PromptVersion
+from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, SecretError
 
@@ -32,19 +32,18 @@ def model_clients(
     setting is missing.
     """
     voters: dict[str, Voter] = {}
-    version = book.analysts.prompt_version
     for name in book.asked:
         settings = book.models[name]
         try:
             if settings.is_hosted:
-                provider = provider_of(settings, version, book.analysts.deadline_s)
-                voters[name] = ModelClient(name, settings, version, provider, budget, emit, clock)
+                provider = provider_of(settings, book.analysts.deadline_s)
+                voters[name] = ModelClient(name, settings, provider, budget, emit, clock)
             elif settings.is_outside:
                 if settings.code is None:
                     check_installed()
                 else:
                     check_function(settings.code)
-                voters[name] = ProcessVoter(settings, parameters_sha256(settings, version), may_run)
+                voters[name] = ProcessVoter(settings, parameters_sha256(settings), may_run)
         except (BookError, SecretError) as error:
             raise BookError(f"book {book.name}: models.{name}: {error}") from None
     return voters
@@ -62,21 +61,21 @@ def close_clients(voters: Iterable[Voter]) -> None:
             voter.close()
 
 
-def provider_of(settings: ModelSettings, version: PromptVersion, longest_s: float) -> Provider:
-    """Return the provider for a model and prompt version. `longest_s` is the maximum duration of a call. Sends nothing.
+def provider_of(settings: ModelSettings, longest_s: float) -> Provider:
+    """Return the provider for a model. `longest_s` is the maximum duration of a call. Sends nothing.
 
     Raises BookError if the settings cannot be used, and SecretError if the key is missing or bound to another host.
     """
     if settings.kind == "bedrock":
         from quorum.connectors.models.bedrock import Converse  # noqa: PLC0415 - each provider loads its SDK when constructed
 
-        return Converse(settings, version, longest_s)
+        return Converse(settings, longest_s)
     if settings.kind == "anthropic":
         from quorum.connectors.models.anthropic import Messages  # noqa: PLC0415
 
-        return Messages(settings, version)
+        return Messages(settings)
     if settings.kind == "openai":
         from quorum.connectors.models.openai import ChatCompletions  # noqa: PLC0415
 
-        return ChatCompletions(settings, version)
+        return ChatCompletions(settings)
     raise BookError(f"a model of kind {settings.kind} is not called over a network")

@@ -15,7 +15,6 @@ import msgspec
 
 from quorum.connectors.voters.protocol import Answer, Opinion, no_opinion
 from quorum.schemas.base import Record
-from quorum.schemas.book.book import PromptVersion
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.schemas.fields import MAX_ITEMS, MAX_NOTE_CHARS, MAX_TEXT_CHARS
@@ -53,7 +52,7 @@ ANSWER_SCHEMA: dict[str, Any] = {
         "action": {
             "type": "string",
             "enum": ["BUY", "SELL", "HOLD"],
-            "description": "BUY, SELL or HOLD; HOLD is no position.",
+            "description": "BUY, SELL or HOLD; HOLD takes no side.",
         },
         "confidence": {
             "type": "number",
@@ -81,19 +80,13 @@ ANSWER_SCHEMA: dict[str, Any] = {
 """JSON Schema of the tool's input. Each bound is repeated in a description.
 
 The reasoning comes first, so that a model that writes fields in order thinks before it votes. Optional fields may be
-left out, and optional numbers may be null.
+left out, and optional numbers may be null. A change of wording needs a new `analysts.prompt_version`.
 """
-_ACTION = ANSWER_SCHEMA["properties"]["action"] | {"description": "BUY, SELL or HOLD; HOLD takes no side."}
-ANSWER_SCHEMAS: dict[PromptVersion, dict[str, Any]] = {
-    "v1": ANSWER_SCHEMA,
-    "v2": {**ANSWER_SCHEMA, "properties": ANSWER_SCHEMA["properties"] | {"action": _ACTION}},
-}
-"""Schema by prompt version. Any change of wording requires a new version."""
 SHORT_SCHEMA: dict[str, Any] = {
     **ANSWER_SCHEMA,
     "properties": {
         "reasoning": {"type": "string", "maxLength": 160},
-        "action": {"enum": _ACTION["enum"]},
+        "action": {"enum": ANSWER_SCHEMA["properties"]["action"]["enum"]},
         "confidence": {"enum": [tenths / 10 for tenths in range(11)]},
     },
 }
@@ -119,7 +112,7 @@ class UnfitError(ValueError):
     """An answer does not fit the schema. The message explains to the model in one sentence what to correct."""
 
 
-def strict_schema(version: PromptVersion) -> dict[str, Any]:
+def strict_schema() -> dict[str, Any]:
     """Return the schema in the subset of JSON Schema that all services with constrained decoding accept.
 
     That subset requires every field, so optional numbers may be null, and it has no bounds: they are stated in the
@@ -128,17 +121,17 @@ def strict_schema(version: PromptVersion) -> dict[str, Any]:
     fields = {
         name: {key: value for key, value in field.items() if key not in _BOUNDS}
         | ({"type": [field["type"], "null"]} if name in OPTIONAL else {})
-        for name, field in ANSWER_SCHEMAS[version]["properties"].items()
+        for name, field in ANSWER_SCHEMA["properties"].items()
     }
     return {**ANSWER_SCHEMA, "properties": fields, "required": list(fields)}
 
 
-def grammar_schema(version: PromptVersion) -> dict[str, Any]:
+def grammar_schema() -> dict[str, Any]:
     """Return the strict schema with the bounds that a server can compile into a grammar.
 
     A grammar cannot bound a fraction, so shares are listed. The limits on texts keep a small model from running on.
     """
-    schema, shares = strict_schema(version), [twentieths / 20 for twentieths in range(21)]
+    schema, shares = strict_schema(), [twentieths / 20 for twentieths in range(21)]
     bounds: dict[str, dict[str, Any]] = {
         "reasoning": {"maxLength": 800},
         "key_factors": {"maxItems": 5, "items": {"type": "string", "maxLength": 120}},

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.models.answers import ANSWER_SCHEMAS, TOOL, TOOL_TEXT
+from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT
 from quorum.connectors.models.dialect import Dialect, Wording
 from quorum.connectors.models.http import exchange, http_client
 from quorum.connectors.models.keys import address_of
@@ -23,7 +23,7 @@ from quorum.connectors.models.provider import (
     supports_forced_tool_call,
     tokens_of,
 )
-from quorum.schemas.book.book import ModelSettings, PromptVersion
+from quorum.schemas.book.book import ModelSettings
 
 _PROMPT_TOKENS = ("input_tokens", "cache_creation_input_tokens", "cache_read_input_tokens")
 
@@ -51,7 +51,7 @@ class Messages:
 
     name = "anthropic"
 
-    def __init__(self, settings: ModelSettings, version: PromptVersion) -> None:
+    def __init__(self, settings: ModelSettings) -> None:
         """Raises BookError or SecretError as `address_of` does."""
         import anthropic  # noqa: PLC0415 - slow to import
 
@@ -68,7 +68,7 @@ class Messages:
         self._send = client.messages.with_streaming_response.create
         self._model_id, self._extra = settings.model_id, extra_body_of(settings)
         fields: dict[str, Any] = {
-            "tools": [{"name": TOOL, "description": TOOL_TEXT, "input_schema": ANSWER_SCHEMAS[version]}],
+            "tools": [{"name": TOOL, "description": TOOL_TEXT, "input_schema": ANSWER_SCHEMA}],
             "tool_choice": {**_choice(settings.model_id), "disable_parallel_tool_use": True},
         }
         if settings.temperature is not None:

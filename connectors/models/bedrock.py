@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from quorum.connectors.keys import AWS, origin_of, require_bound
-from quorum.connectors.models.answers import ANSWER_SCHEMAS, TOOL, TOOL_TEXT
+from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT
 from quorum.connectors.models.aws import broken, client, refused
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
@@ -25,7 +25,7 @@ from quorum.connectors.models.provider import (
     tokens_of,
 )
 from quorum.connectors.models.refusals import unreadable
-from quorum.schemas.book.book import ModelSettings, PromptVersion
+from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import BookError
 
 _ANY = ("mistral.mistral-large", "mistral.pixtral")
@@ -69,13 +69,13 @@ class Converse:
 
     name = "bedrock"
 
-    def __init__(self, settings: ModelSettings, version: PromptVersion, longest_s: float) -> None:
+    def __init__(self, settings: ModelSettings, longest_s: float) -> None:
         """`longest_s` is the time limit of one read. Raises BookError if the region or the keys are missing, and
         SecretError if AWS credentials may not be sent to the endpoint.
         """
         self._converse = _client(settings, longest_s).converse
         self._sampling = {} if settings.temperature is None else {"temperature": settings.temperature}
-        form = {"json": {name: ANSWER_SCHEMAS[version][name] for name in _FIELDS}}
+        form = {"json": {name: ANSWER_SCHEMA[name] for name in _FIELDS}}
         tool = {"toolSpec": {"name": TOOL, "description": TOOL_TEXT, "inputSchema": form}}
         self._settings: dict[str, Any] = {
             "modelId": settings.model_id,

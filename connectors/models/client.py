@@ -24,7 +24,7 @@ from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_
 from quorum.connectors.models.provider import CallError, Outcome, Provider, Reply, corrected, parameters_sha256
 from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
-from quorum.schemas.book.book import ModelSettings, PromptVersion
+from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.events.verdicts import NOTHING, FailReason, ModelCallEnded, ModelCallStarted, VerdictRequested
 
 SPARE_S = 0.05
@@ -86,7 +86,6 @@ class ModelClient:
         self,
         name: str,
         settings: ModelSettings,
-        version: PromptVersion,
         provider: Provider,
         budget: Budget,
         emit: Emit,
@@ -99,7 +98,7 @@ class ModelClient:
         self._name, self._settings, self._provider = name, settings, provider
         self._budget, self._emit, self._clock = budget, emit, clock
         self._price = price_of(settings)
-        self._parameters = parameters_sha256(settings, version)
+        self._parameters = parameters_sha256(settings)
         self._calls: Calls[Reply] = Calls()
         self._room = _Room(settings)
 

@@ -28,7 +28,7 @@ from quorum.connectors.models.provider import (
     tokens_of,
 )
 from quorum.connectors.models.refusals import refusal_in, unreadable
-from quorum.schemas.book.book import ModelSettings, PromptVersion
+from quorum.schemas.book.book import ModelSettings
 
 _BROKEN_OFF = frozenset({"error", "abort", "network_error", "insufficient_system_resource"})
 """Finish reasons that mean that the service failed, not the model."""
@@ -73,7 +73,7 @@ class ChatCompletions:
 
     name = "openai"
 
-    def __init__(self, settings: ModelSettings, version: PromptVersion) -> None:
+    def __init__(self, settings: ModelSettings) -> None:
         """Raises BookError or SecretError as `address_of` does."""
         import openai  # noqa: PLC0415 - slow to import
 
@@ -92,7 +92,7 @@ class ChatCompletions:
         self._model_id, self._extra = settings.model_id, extra_body_of(settings)
         chosen = {name: getattr(settings, name) for name in ("temperature", "seed", "reasoning_effort")}
         fields = {name: value for name, value in chosen.items() if value is not None}
-        strict, bounded = _format_of(strict_schema(version)), _format_of(grammar_schema(version))
+        strict, bounded = _format_of(strict_schema()), _format_of(grammar_schema())
         if address.is_own:
             wording = Wording(fields | {"response_format": strict}, limit="max_completion_tokens")
         else:  # many other servers ignore that name for the limit

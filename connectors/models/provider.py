@@ -13,11 +13,11 @@ from typing import Any, Literal, Protocol
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.connectors.models.answers import ANSWER_SCHEMAS, FORM, SHORT_FORM, SHORT_SCHEMA, TOOL, TOOL_TEXT
+from quorum.connectors.models.answers import ANSWER_SCHEMA, FORM, SHORT_FORM, SHORT_SCHEMA, TOOL, TOOL_TEXT
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.reading import without_thinking
 from quorum.schemas.base import Record
-from quorum.schemas.book.book import ModelSettings, PromptVersion
+from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.voters import reserved_fields
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import as_name
@@ -194,9 +194,9 @@ def corrected(rendered: Rendered, correction: str) -> Rendered:
     )
 
 
-def parameters_sha256(settings: ModelSettings, version: PromptVersion) -> str:
+def parameters_sha256(settings: ModelSettings) -> str:
     """Return a digest of everything besides the prompt that influences a model: its id, its settings and the answer's
-    schema, which depends on the prompt version.
+    schema.
 
     The address and the price have no influence and are left out. A file counts by its content, not by its name.
     """
@@ -212,7 +212,7 @@ def parameters_sha256(settings: ModelSettings, version: PromptVersion) -> str:
         settings.first_reply_tokens,
         settings.guardrail,
         settings.guardrail_version,
-        (TOOL, TOOL_TEXT, ANSWER_SCHEMAS[version]),
+        (TOOL, TOOL_TEXT, ANSWER_SCHEMA),
     )
     if settings.kind == "openai":
         parameters += (FORM, settings.reasoning_effort, settings.seed)

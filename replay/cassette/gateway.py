@@ -171,7 +171,7 @@ def parameters_of(book: Book) -> dict[str, str]:
         return {}
     from quorum.connectors.models.provider import parameters_sha256  # noqa: PLC0415 - most books do not need it
 
-    return {name: parameters_sha256(model, book.analysts.prompt_version) for name, model in outside.items()}
+    return {name: parameters_sha256(model) for name, model in outside.items()}
 
 
 def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verdict:

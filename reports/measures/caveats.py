@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from quorum import formats
-from quorum.agents.own_rule import HOW_TO_AMEND
+from quorum.agents.own_rule import NOT_AMENDED
 from quorum.reports.measures.decisions import QuestionRecord
 from quorum.reports.measures.marks import Marks
 from quorum.reports.measures.standstill import TradingWatch
@@ -119,7 +119,7 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
             " served first."
         )
     if watch.was_not_amended:
-        yield HOW_TO_AMEND
+        yield NOT_AMENDED
     if (model := model_of(book)) and model.files:
         yield (
             f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"

@@ -255,7 +255,7 @@ def _models(results: Results) -> dict[str, Any]:
         "the vote": summary.questions.calibration
     }
     by = ("instrument", "timeframe", "regime")
-    rows = scorecard(results.outcomes, by) if results.book.outcomes.detailed else []
+    rows = scorecard(results.outcomes, by)
     return {
         "scorecard": {"headings": ("model", *by, *HEADINGS), "rows": rows, "note": CAUTION},
         "silent": why_silent(results.book, summary.questions),

@@ -31,7 +31,7 @@ class IbContract(Section, frozen=True, kw_only=True):
     """Currency of the contract."""
     expiry: Annotated[str, Meta(pattern=r"^[0-9]{0,8}$(?!\n)")] = ""
     """Month of a future, as quoted text such as `"202512"`."""
-    con_id: Annotated[int, within(0, 2**31 - 1, always=True)] = 0
+    con_id: Annotated[int, within(0, 2**31 - 1)] = 0
     """IB's number of the contract, if the other settings match several, as for an option."""
 
     @property

@@ -6,7 +6,6 @@ type of a setting defines its bounds (`schemas.book.settings`).
 
 from __future__ import annotations
 
-import re
 from decimal import Decimal
 from typing import Annotated, Literal
 
@@ -31,7 +30,6 @@ from quorum.schemas.book.settings import (
     Costs,
     Count,
     Delay,
-    Fee,
     HalfLife,
     Hours,
     Likeness,
@@ -49,6 +47,7 @@ from quorum.schemas.book.settings import (
     Share,
     Texts,
     Weight,
+    bounded,
     within,
 )
 from quorum.schemas.book.voters import BudgetSettings
@@ -58,7 +57,6 @@ from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.prompts import Prompt
 
-PromptVersion = Literal["v1", "v2"]
 _ProperName = Annotated[str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)")]
 
 
@@ -77,17 +75,14 @@ class FeatureSettings(Section, frozen=True, kw_only=True):
     """Period of the average true range (ATR), in bars. Stops and targets are measured in ATRs."""
     volatility_decay: Share = 0.94
     """Decay factor per bar of the exponentially weighted variance of returns."""
-    regime_bars: Count | None = None
-    """Number of bars over which the usual volatility is averaged. A market with 1.5 times as much is turbulent; with
-    null, none is."""
+    regime_bars: Count = 1000
+    """Number of bars over which the usual volatility is averaged. A market with 1.5 times as much is turbulent."""
 
 
 class OutcomeSettings(Section, frozen=True, kw_only=True):
     """What is measured about predictions. It changes no decision."""
 
-    detailed: bool = False
-    """Add excursions, timeframe and regime to outcomes, and publish scorecards."""
-    scorecard_days: Annotated[int, within(1, 366, always=True)] = 7
+    scorecard_days: Annotated[int, within(1, 366)] = 7
     """Period that a scorecard covers, in days."""
 
 
@@ -118,33 +113,32 @@ class TextSettings(Section, frozen=True, kw_only=True):
     half_life_min: HalfLife | None = None
     """Age, in minutes, at which a text has half the weight of a new one in the mean sentiment. With null, age does not
     matter."""
-    defences: Literal["basic", "strict"] = "basic"
-    """How texts are checked for manipulation. `strict` drops disguised sources, flags texts that read like instructions
-    to a model, removes hidden characters from what models see, and turns on `similar_pct`, `corroborate_min` and
-    `review_min`."""
-    similar_pct: Likeness | None = None
-    """Similarity, in percent, from which a text is a duplicate of a recent one. With 0, only texts with the same words
-    are. Null is 75 with `defences: strict`, otherwise 0."""
+    similar_pct: Likeness = 0
+    """Similarity, in percent, from which a text is a duplicate of a recent one. 75 is a good value; with 0, only texts
+    with the same words are."""
     corroborate_min: MinutesOrNone | None = None
     """How long a claim (hack, ban, approval ...) waits for a second source from `sources`, in minutes. 0 requires none.
-    Null is `window_min` with `defences: strict`, otherwise 0."""
+    Null is `window_min` if `sources` lists two or more, otherwise 0."""
     review_min: MinutesOrNone | None = None
-    """How long a flagged text waits for a person, in minutes. 0 drops it. Null is `window_min` with `defences: strict`,
-    otherwise 0."""
+    """How long a flagged text waits for a person, in minutes. 0 drops it. Null is `window_min`."""
     meaning_pct: Likeness = 0
     """Similarity in meaning, in percent, from which two headlines tell the same story. They must also have the same
     stance, names and numbers, and then count as a duplicate or as a second source. 60 is a good value; 0 compares only
     spelling."""
-    compare_facts: bool = False
+    compare_facts: bool = True
     """Count similar headlines as copies or confirmations only if stance, names and numbers agree. Always on with
     `meaning_pct`."""
 
-    def preset(self) -> TextSettings:
-        """Return the settings with the defaults of `defences` filled in."""
-        strict = self.defences == "strict"
-        defaults = {"similar_pct": 75, "corroborate_min": self.window_min, "review_min": self.window_min}
-        open_ones = {name: value if strict else 0 for name, value in defaults.items() if getattr(self, name) is None}
-        return msgspec.structs.replace(self, **open_ones)
+    @property
+    def second_source_wait_min(self) -> int:
+        """How long a claim waits for a second source; by default not at all if there can be none."""
+        default = self.window_min if len(self.sources) > 1 else 0
+        return default if self.corroborate_min is None else self.corroborate_min
+
+    @property
+    def review_wait_min(self) -> int:
+        """How long a flagged text waits for a person."""
+        return self.window_min if self.review_min is None else self.review_min
 
 
 class AnalystSettings(Section, frozen=True, kw_only=True):
@@ -160,9 +154,8 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """Minimum time between questions that texts trigger, in seconds."""
     deadline_s: Seconds = 30
     """Time that voters have to answer, in seconds. Later verdicts do not count."""
-    prompt_version: PromptVersion = "v1"
-    """Version of the built-in prompt and of the answer format. Recorded answers are valid only for the version that
-    they were recorded with."""
+    prompt_version: Literal["v2"] = "v2"
+    """Version of the built-in prompt and of the answer format, which every question records. There is only one."""
     prompt: Prompt | None = None
     """Prompt that replaces the built-in one: a file relative to the book, `headlines` or `numbers`."""
     screen: str = ""
@@ -172,7 +165,7 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """Minimum confidence at which a HOLD from the `screen` model ends the question. An abstention always ends it."""
     screen_deadline_s: Seconds = 10
     """Time that the `screen` model has to answer, in seconds. It is part of `deadline_s`."""
-    sample: Annotated[int, within(0, 1_000_000, always=True)] = 0
+    sample: Annotated[int, within(0, 1_000_000)] = 0
     """Number of the set of answers to use from a cassette. Change it to ask the same questions again."""
     mask: bool = False
     """Hide names, dates and price levels from outside models, which may remember what came next."""
@@ -238,7 +231,7 @@ class VenueSettings(Section, frozen=True, kw_only=True):
 
     maker_bps: MakerFee = 10.0
     """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
-    taker_bps: Fee = 10.0
+    taker_bps: Costs = 10.0
     """Fee of an order that takes liquidity, in basis points."""
     slippage_bps: Costs = 1.0
     """How much worse than the market price an order that takes liquidity fills, in basis points."""
@@ -349,15 +342,15 @@ class Book(Section, frozen=True, kw_only=True):
 
 
 def decode_book(data: bytes) -> Book:
-    """Decode the JSON of a book, as this or an earlier version wrote it. Raises msgspec.DecodeError."""
-    return msgspec.json.decode(re.sub(rb'"fast_brain"(?=: ?"(ema_cross|none)")', b'"rule"', data), type=Book)
+    """Decode the JSON of a book. Raises msgspec.DecodeError, also if a setting is out of bounds."""
+    return bounded(msgspec.json.decode(data, type=Book))
 
 
 def book_of(settings: str) -> Book:
     """Return the book that the settings in a log describe. Raises BookError if this version cannot read them.
 
-    The rules of `parse.check_book` are not applied again: they were checked when the settings were journaled, and a
-    newer rule must not stop a running book.
+    Contradictions are not looked for again: `parse.check_book` did that when the settings were journaled, and a newer
+    check must not stop a running book.
     """
     try:
         return decode_book(settings.encode())

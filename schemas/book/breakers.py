@@ -9,10 +9,10 @@ from quorum.schemas.book.settings import Count, Minutes, Percent, Seconds, Secti
 from quorum.schemas.events.decisions import Breaker, BreakerAction
 
 Reset = Literal["operator", "day_end", "cooldown"]
-Rate = Annotated[float, within(0.0001, 99.9999, always=True)]
+Rate = Annotated[float, within(0.0001, 99.9999)]
 """In percent. No rate exceeds 100, so such a limit would never trip."""
-BasisPoints = Annotated[float, within(0.0001, 1_000_000, always=True)]
-Window = Annotated[int, within(1, 1_000, always=True)]
+BasisPoints = Annotated[float, within(0.0001, 1_000_000)]
+Window = Annotated[int, within(1, 1_000)]
 
 EFFECTS: dict[BreakerAction, str] = {
     "stop": "blocks entries",
@@ -30,22 +30,20 @@ class Row(NamedTuple):
     scope: Literal["book", "instrument"]
     action: BreakerAction
     reset: Reset
-    is_silent: bool = False
-    """Whether it raises an alert only if the book names its action. Old logs have no such alerts."""
 
 
 BREAKERS: dict[Breaker, Row] = {
-    "drawdown": Row("max_drawdown_pct", " %", "book", "stop", "operator", is_silent=True),
-    "daily_loss": Row("max_daily_loss_pct", " %", "book", "stop", "day_end", is_silent=True),
+    "drawdown": Row("max_drawdown_pct", " %", "book", "stop", "operator"),
+    "daily_loss": Row("max_daily_loss_pct", " %", "book", "stop", "day_end"),
     "rolling_loss": Row("max_rolling_loss_pct", " %", "book", "alert", "day_end"),
-    "losing_streak": Row("max_losing_streak", "", "book", "stop", "cooldown", is_silent=True),
-    "flash_move": Row("flash_move_pct", " %", "instrument", "stop", "cooldown", is_silent=True),
+    "losing_streak": Row("max_losing_streak", "", "book", "stop", "cooldown"),
+    "flash_move": Row("flash_move_pct", " %", "instrument", "stop", "cooldown"),
     "fast_move": Row("max_move_pct", " %", "instrument", "ask", "cooldown"),
     "spread": Row("max_spread_bps", " bps", "instrument", "stop", "cooldown"),
     "data_gap": Row("max_data_gap_s", " s", "instrument", "stop", "cooldown"),
     "slippage": Row("max_slippage_bps", " bps", "instrument", "stop", "cooldown"),
     "rejected_orders": Row("max_rejected_orders_pct", " %", "book", "stop", "cooldown"),
-    "model_outage": Row("max_failed_votes", "", "book", "stop", "cooldown", is_silent=True),
+    "model_outage": Row("max_failed_votes", "", "book", "stop", "cooldown"),
     "failed_verdicts": Row("max_failed_verdicts_pct", " %", "book", "stop", "cooldown"),
     "disagreement": Row("max_disagreement_pct", " %", "book", "alert", "cooldown"),
 }
@@ -94,8 +92,6 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     resets: dict[str, Reset] = {}
     """How a breaker resets instead of its default, by breaker. `operator` waits for a person, `day_end` for midnight
     UTC, and `cooldown` for `cooldown_min`."""
-    check_fills: bool = False
-    """Check losses after each fill and payment, and not only at each price."""
 
     def limit(self, rule: Breaker) -> float | None:
         """Return a breaker's limit; None if it is off or has none."""

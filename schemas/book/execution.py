@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from quorum.schemas.book.settings import Costs, Fee, MakerFee, Seconds, Section, within
+from quorum.schemas.book.settings import Costs, MakerFee, Seconds, Section, within
 
 Style = Literal["market", "limit", "post_only", "chase", "twap"]
 
@@ -15,7 +15,7 @@ class ExecutionSettings(Section, frozen=True, kw_only=True):
     style: Style = "market"
     """Kind of order that enters a position. `chase` is a limit that follows the market; `twap` splits the entry into
     equal market orders."""
-    steps: Annotated[int, within(1, 50, always=True)] = 5
+    steps: Annotated[int, within(1, 50)] = 5
     """Number of intervals that an entry may take. A TWAP sends one slice in each."""
     interval_s: Seconds | None = None
     """Length of each of the `steps`, in seconds; null is one bar."""
@@ -40,5 +40,5 @@ class Fees(Section, frozen=True, kw_only=True):
 
     maker_bps: MakerFee
     """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
-    taker_bps: Fee
+    taker_bps: Costs
     """Fee of an order that takes liquidity, in basis points."""

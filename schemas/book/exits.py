@@ -6,7 +6,7 @@ from typing import Annotated
 
 from quorum.schemas.book.settings import AverageRanges, Minutes, Section, within
 
-Part = Annotated[float, within(0.001, 99, always=True)]
+Part = Annotated[float, within(0.001, 99)]
 """In percent."""
 
 
@@ -42,9 +42,9 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     """Gains at which parts of a position are closed, as in `[{at_atr: 2, close_pct: 50}]`."""
     add_every_atr: AverageRanges | None = None
     """Add to a position each time it has gained this much, in ATRs."""
-    add_pct: Annotated[float, within(0.001, 100, always=True)] = 50.0
+    add_pct: Annotated[float, within(0.001, 100)] = 50.0
     """Size of each addition by `add_every_atr`, in percent of a full entry."""
-    max_adds: Annotated[int, within(0, 50, always=True)] = 3
+    max_adds: Annotated[int, within(0, 50)] = 3
     """Maximum number of additions to a position, including those by the rule. Each has its own stop order."""
     follow_rule: bool = False
     """Apply the changes that the book's own rule makes to the stop and the size of an open position."""

@@ -33,12 +33,12 @@ class Instrument(Section, frozen=True, kw_only=True):
     kind: Literal["spot", "perpetual", "future"] = "spot"
     """Kind of instrument. A ccxt symbol such as `BTC/USDT:USDT` implies it. Perpetuals and futures are linear: they
     settle in the book's currency."""
-    leverage: Annotated[int, within(1, 200, always=True)] = 1
+    leverage: Annotated[int, within(1, 200)] = 1
     """Notional per unit of initial margin of a perpetual or future. It does not size a trade; `risk` does."""
     margin_mode: Literal["cross", "isolated"] = "cross"
     """What a perpetual or future can lose before it is liquidated. `cross` is the whole account, `isolated` its own
     initial margin."""
-    maintenance_margin_pct: Annotated[float, within(0.01, 50, always=True)] = 0.5
+    maintenance_margin_pct: Annotated[float, within(0.01, 50)] = 0.5
     """Margin below which a perpetual or future is liquidated, in percent of its notional."""
     expiry: Annotated[str, Meta(pattern=r"^(20\d\d-\d\d-\d\dT([01]\d|2[0-3])(:[0-5]\d){2}Z)?$")] = ""
     """When a future stops trading, in UTC: `2024-03-15T13:30:00Z`."""

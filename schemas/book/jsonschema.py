@@ -16,7 +16,7 @@ from msgspec import inspect
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.parse import DEFAULTS, FILE_DEFAULTS
+from quorum.schemas.book.parse import DEFAULTS
 from quorum.schemas.book.risk import ZONE_NAMES
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.fields import Range
@@ -42,10 +42,8 @@ _BY_BREAKER: Schema = {"propertyNames": {"enum": list(BREAKERS)}}
 _REFINED: dict[str, Schema] = {
     "strategy.with.*": {"type": ["number", "boolean"]},
     "risk.hours.*.zone": {"enum": list(ZONE_NAMES)},
-    "models.*.max_reply_tokens": {"default": None},
     "breakers.actions": _BY_BREAKER,
     "breakers.resets": _BY_BREAKER,
-    **{path: {"default": value} for path, value in FILE_DEFAULTS.items()},
 }
 """What a file may or must contain beyond what the setting's type says, by its path."""
 _ABOUT_DEFAULTS = (
@@ -57,8 +55,6 @@ _ABOUT_DEFAULTS = (
 def book_schema(docs: Docs) -> Schema:
     """Return the JSON Schema (draft 7, which YAML editors support best) of a book's file."""
     book = _section(Book, "", docs)
-    earlier = {**_TEXT, "deprecated": True, "description": "Earlier name of `rule`."}
-    book["properties"]["strategy"]["properties"]["fast_brain"] = earlier
     defaults = {"enum": list(DEFAULTS), "default": DEFAULTS[0], "description": _ABOUT_DEFAULTS}
     book["properties"] = {"name": {}, "defaults": defaults} | book["properties"]
     return {"$schema": "http://json-schema.org/draft-07/schema#", "title": "Quorum book", **book}
@@ -66,7 +62,7 @@ def book_schema(docs: Docs) -> Schema:
 
 def settings_in(section: Schema) -> dict[str, Schema]:
     """Return the settings of a section, or of each section in a list or map, by name; none for a plain value."""
-    return {name: each for name, each in entry_of(section).get("properties", {}).items() if not each.get("deprecated")}
+    return dict(entry_of(section).get("properties", {}))
 
 
 def entry_of(setting: Schema) -> Schema:

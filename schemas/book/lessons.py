@@ -14,8 +14,8 @@ Conditions = tuple[str, ...]
 """Facts about an entry, each as `kind=value`."""
 HOUR_BLOCKS = ("00-04", "04-08", "08-12", "12-16", "16-20", "20-24")
 """Few books trade often enough to judge a single hour."""
-Neighbours = Annotated[int, within(1, 100, always=True)]
-Days = Annotated[float, within(0.001, 10_000, always=True)]
+Neighbours = Annotated[int, within(1, 100)]
+Days = Annotated[float, within(0.001, 10_000)]
 
 
 class RagSettings(Section, frozen=True, kw_only=True):
@@ -28,14 +28,14 @@ class RagSettings(Section, frozen=True, kw_only=True):
     finds."""
     max_similar_trades: Neighbours = 10
     """Maximum number of similar trades that count; the most similar are used."""
-    min_similarity: Annotated[float, within(0.01, 1, always=True)] = 0.5
+    min_similarity: Annotated[float, within(0.01, 1)] = 0.5
     """Similarity from which a closed trade counts; 1 is the same market situation."""
     half_life_days: Days = 30.0
     """Age at which a trade has half the weight of a new one, in days."""
     max_age_days: Days = 120.0
     """Age from which a trade no longer counts, in days. Rejected entries add no new trades, so only this ends a series
     of rejections."""
-    max_trades: Annotated[int, within(1, 150_000, always=True)] = 100_000
+    max_trades: Annotated[int, within(1, 150_000)] = 100_000
     """Number of closed trades that the book keeps. The oldest go first. A snapshot must fit into one Kafka record."""
     show_to_models: bool = False
     """Put the similar trades into every question."""
@@ -50,13 +50,13 @@ class LessonSettings(Section, frozen=True, kw_only=True):
     """Interval between reviews, in hours; 24 is at midnight UTC. With null, only `quorum control learn` starts one."""
     trust: bool = False
     """Put lessons in force without an operator's approval."""
-    min_trades: Annotated[int, within(5, 1_000, always=True)] = 20
+    min_trades: Annotated[int, within(5, 1_000)] = 20
     """Number of matching trades that are needed to find a lesson, and again to test it on later trades."""
-    window_trades: Annotated[int, within(30, 10_000, always=True)] = 2_000
+    window_trades: Annotated[int, within(30, 10_000)] = 2_000
     """Number of latest trades to learn from. The book decides nothing else during a search, hence the bound."""
     max_p_value: Share = 0.01
     """Highest p-value at which a lesson passes the test on later trades."""
-    ttl_days: Annotated[int, within(1, 3_660, always=True)] = 90
+    ttl_days: Annotated[int, within(1, 3_660)] = 90
     """Time from the proposal of a lesson to its expiry, in days."""
     avoid: tuple[Conditions, ...] = ()
     """Your own lessons, each a list of conditions, as in `[[weekday=sun, side=short]]`. They do not expire."""

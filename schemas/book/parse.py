@@ -11,23 +11,8 @@ import msgspec
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.instrument import implied_by
-from quorum.schemas.book.voters import HOSTED
+from quorum.schemas.book.settings import Section, bounded
 from quorum.schemas.errors import BookError
-from quorum.schemas.values import record_test
-
-FILE_DEFAULTS: dict[str, object] = {
-    "risk.confidence_threshold": 0.7,
-    "features.regime_bars": 1000,
-    "risk.log_checks": True,
-    "breakers.check_fills": True,
-    "outcomes.detailed": True,
-    "text.compare_facts": True,
-}
-"""Defaults that only a book's file gets, by the setting's dotted path.
-
-A log holds every setting that existed when it was written. The default in a setting's struct is therefore what older
-logs are audited with, and must mean "as before this setting existed". A better default for new books goes here.
-"""
 
 DEFAULTS = ("plain", "recommended")
 """Values of `defaults`, the one setting that exists only in a book's file: a book contains the resulting values."""
@@ -37,19 +22,15 @@ LONG_BAR_MIN = 15
 _LONGEST_BAR_S = 366 * 86_400
 """Longer bars get the time limits of this length, which are still within their bounds."""
 
-_fault_of = record_test(Book)
 
 Scalar = int | float | str | bool
 """A single value of a setting."""
 
 
-def parse_book(data: object, *, is_stored: bool = False) -> Book:
-    """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field.
-
-    A book that a run has stored gets no `FILE_DEFAULTS`.
-    """
+def parse_book(data: object) -> Book:
+    """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field."""
     try:
-        book = msgspec.convert(_completed(data if is_stored else _with_reply_limits(_with_defaults(data))), Book)
+        book = msgspec.convert(_completed(_with_defaults(data)), Book)
     except msgspec.ValidationError as error:
         message = str(error).replace(" - at `key` in `", ", at a name in `").replace(" - at `", ", at `")
         raise BookError(message.replace("`$.", "`")) from None
@@ -73,7 +54,6 @@ def recommended(bar_s: int) -> dict[str, object]:
         "models.*.latency_ms": 0 if is_long else 200,
         "analysts.every_min": every_min,
         "analysts.on_news": not is_long,
-        "analysts.prompt_version": "v2",
         "consensus.min_confidence": 0.2,
         "consensus.disagreement_alert_min": 60,
         "strategy.bias_ttl_min": 4 * every_min,
@@ -93,7 +73,7 @@ def recommended(bar_s: int) -> dict[str, object]:
     }
 
 
-class _Bars(msgspec.Struct):
+class _Bars(Section, frozen=True, forbid_unknown_fields=False):
     """The part of a book's file that the recommended defaults depend on."""
 
     features: FeatureSettings = FeatureSettings()
@@ -104,15 +84,14 @@ def _with_defaults(data: object) -> object:
     if not isinstance(data, dict):
         return data
     settings = dict(data)
-    choice, defaults = settings.pop("defaults", "plain"), FILE_DEFAULTS
+    choice = settings.pop("defaults", "plain")
     if choice not in DEFAULTS:
         raise BookError(f"defaults must be {' or '.join(DEFAULTS)}")
-    if choice == "recommended":
-        bar_s = msgspec.convert(settings, _Bars).features.bar_s
-        defaults = defaults | recommended(min(bar_s, _LONGEST_BAR_S))
     data = settings
-    for path, value in defaults.items():
-        data = _with_default(data, path, value)
+    if choice == "recommended":
+        bar_s = bounded(msgspec.convert(settings, _Bars)).features.bar_s
+        for path, value in recommended(min(bar_s, _LONGEST_BAR_S)).items():
+            data = _with_default(data, path, value)
     return data
 
 
@@ -131,8 +110,6 @@ def _completed(data: object) -> object:
     if not isinstance(data, dict) or not isinstance(data.get("strategy", {}), dict):
         return data
     strategy, analysts = dict(data.get("strategy", {})), data.get("analysts", {})
-    if isinstance(strategy.get("fast_brain"), str) and "rule" not in strategy:  # its earlier name
-        strategy["rule"] = strategy.pop("fast_brain")
     if isinstance(analysts, dict) and not analysts.get("models") and not data.get("models"):
         strategy.setdefault("mode", "advisory")
     if isinstance(settings := strategy.get("with"), dict):
@@ -140,15 +117,6 @@ def _completed(data: object) -> object:
     if isinstance(instruments := data.get("instruments"), list):
         data = data | {"instruments": [_with_kind(each) for each in instruments]}
     return data | {"strategy": strategy}
-
-
-def _with_reply_limits(data: object) -> object:
-    """Return a book's file with an automatic `max_reply_tokens` for each hosted model that sets none."""
-    if isinstance(data, dict) and isinstance(models := data.get("models"), dict):
-        for name, model in models.items():
-            if isinstance(model, dict) and model.get("kind") in HOSTED:
-                data = data | {"models": data["models"] | {name: {"max_reply_tokens": None} | model}}
-    return data
 
 
 def _with_kind(instrument: object) -> object:
@@ -161,9 +129,10 @@ def _with_kind(instrument: object) -> object:
 
 def check_book(book: Book) -> None:
     """Raise BookError if new settings are out of bounds or contradict each other."""
-    fault = _fault_of(book)
-    if fault is not None:
-        raise BookError(f"{fault.reason}, at `{fault.path}`")
+    try:
+        bounded(book)
+    except msgspec.ValidationError as error:
+        raise BookError(str(error)) from None
     for field, wrong in contradictions(book):
         raise BookError(f"{wrong}, at `{field}`")
 

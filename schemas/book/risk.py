@@ -36,7 +36,7 @@ ZONE_NAMES = (
     "Asia/Hong_Kong",
 )
 """Zones whose rules are written out in `agents.series.zones`."""
-Collar = Annotated[float, within(0.01, 5_000, always=True)]
+Collar = Annotated[float, within(0.01, 5_000)]
 """In basis points."""
 _TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"
 
@@ -54,7 +54,7 @@ class TradingHours(Section, frozen=True, kw_only=True):
     """Dates without a session, such as `2024-12-25`. None are built in."""
     early_closes: Annotated[dict[str, str], MANY] = {}
     """Closing time by date, as in `{2024-12-24: "13:00"}`."""
-    utc_offsets: Annotated[dict[str, Annotated[float, within(-12, 14, always=True)]], MANY] = {}
+    utc_offsets: Annotated[dict[str, Annotated[float, within(-12, 14)]], MANY] = {}
     """Hours ahead of UTC from each date on. They replace the offsets of `zone`: for other zones, or after a change in
     the law."""
 
@@ -98,9 +98,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """For sizing `kelly`: share of the size that maximizes growth."""
     min_kelly_trades: Count = 30
     """For sizing `kelly`: number of closed trades from which the win rate is trusted. Trades are small until then."""
-    confidence_threshold: Share | None = None
-    """Confidence below which the size of an entry is halved; 0 never halves it. Null also keeps reductions for low
-    conviction out of the log."""
+    confidence_threshold: Share = 0.7
+    """Confidence below which the size of an entry is halved; 0 never halves it."""
     order_quantity: Quantity | None = None
     """Fixed quantity of every entry, instead of a share of equity."""
     scale_by_conviction: bool = True
@@ -154,8 +153,9 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Time that a person has to confirm a trade, in seconds."""
     manual_trades: bool = False
     """Accept trades that an operator or an MCP client requests with `TradeRequested`."""
-    log_checks: bool = False
-    """List the checks that passed in each approval, and all that failed in each rejection."""
+    log_checks: bool = True
+    """List the checks that passed in each approval, and all that failed in each rejection. Without it, an entry
+    takes less time and space."""
     may_rise_to: Annotated[dict[str, Money], MANY] = {}
     """Highest value that an operator's command may set, by limit. Limits that are not listed cannot be raised."""
     may_fall_to: Annotated[dict[str, Weight], MANY] = {}

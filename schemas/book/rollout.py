@@ -23,15 +23,15 @@ class RolloutSettings(Section, frozen=True, kw_only=True):
 
     candidates: Annotated[tuple[Candidate, ...], Meta(max_length=16)] = ()
     """Models on trial, oldest first. If several may replace the same voter, the last one votes."""
-    horizon_min: Annotated[int, within(1, 10_080, always=True)] = 60
+    horizon_min: Annotated[int, within(1, 10_080)] = 60
     """Time after which a BUY or SELL is measured, in minutes, whatever horizon the model names."""
-    min_accuracy: Annotated[float, within(0.5, 0.99, always=True)] = 0.5
+    min_accuracy: Annotated[float, within(0.5, 0.99)] = 0.5
     """Accuracy that a candidate's whole confidence interval must exceed for a promotion."""
     min_outcomes: Count = 50
     """Number of outcomes that a candidate needs in each stage."""
-    share_pct: Annotated[int, within(1, 99, always=True)] = 20
+    share_pct: Annotated[int, within(1, 99)] = 20
     """Share of the questions on which a candidate votes after its first promotion, in percent."""
-    max_drawdown: Annotated[int, within(2, 10_000, always=True)] = 30
+    max_drawdown: Annotated[int, within(2, 10_000)] = 30
     """Number of outcomes by which a candidate may fall below its best score before it loses its vote. The scores are
     right minus wrong answers, and its lead over the voter that it replaces."""
     auto_promote: bool = False

@@ -1,18 +1,18 @@
 """Number types for a book's settings, with bounds far beyond any sensible value.
 
-Values that would break the arithmetic, such as a period of zero, are refused wherever a book is read. The bounds of
-`within` are checked only when a book's file is read, so a bound that is added later neither stops a running book nor
-makes an old log unreadable.
+The bounds hold wherever settings are read: in a file, a log or a command. So a later version may widen a bound, but
+never narrow it.
 """
 
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, TypeVar
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, ValidationError
 
 from quorum.schemas.fields import Range
+from quorum.schemas.values import record_test
 
 _LEAST = 1e-6
 """Smallest positive value of a number that may be zero. Anything smaller is a mistake or an attack."""
@@ -21,57 +21,50 @@ _LONGEST_DAYS = 30 * 366
 """Longest time span. In ns, it can be added to the time of any event without overflow."""
 
 
-def within(low: float, high: float, *, or_zero: bool = False, always: bool = False) -> Meta:
-    """Return the inclusive bounds of a number in a book. `or_zero` allows zero as well.
-
-    `always` enforces the bounds in logs too. It is only for bounds that every version has enforced.
-    """
+def within(low: float, high: float, *, or_zero: bool = False) -> Meta:
+    """Return the inclusive bounds of a number in a book, which `bounded` checks. `or_zero` allows zero as well."""
     first, last = (f"{Decimal(repr(bound)).normalize():,f}" for bound in (low, high))
     refusal = f"is {'neither 0 nor' if or_zero else 'not'} between {first} and {last}"
-    extra = {"range": Range(low, high, f"{first} to {last}", refusal, or_zero=or_zero), "short": True}
-    return Meta(ge=0 if or_zero else low, le=high, extra=extra) if always else Meta(extra=extra)
+    return Meta(extra={"range": Range(low, high, f"{first} to {last}", refusal, or_zero=or_zero), "short": True})
 
 
 MANY = Meta(extra={"items": 1_000})
 """Raises the limit on the number of items in a list or map."""
 Names = Annotated[tuple[str, ...], MANY]
 
-_POSITIVE, _COUNT = Meta(gt=0), Meta(ge=1)
-
-Share = Annotated[float, within(_LEAST, 1, or_zero=True, always=True)]
-Percent = Annotated[float, _POSITIVE, within(0.0001, 10_000_000)]
+Share = Annotated[float, within(_LEAST, 1, or_zero=True)]
+Percent = Annotated[float, within(0.0001, 10_000_000)]
 """Percentage of equity or of a price. People write a million to turn a limit off."""
-PercentOfAll = Annotated[float, within(_LEAST, 100, or_zero=True, always=True)]
-PartOfVolume = Annotated[float, within(0.0001, 100, always=True)]
-Temperature = Annotated[float, within(0.0001, 2, or_zero=True, always=True)]
-Weight = Annotated[float, Meta(ge=0), within(_LEAST, 1_000_000, or_zero=True)]
+PercentOfAll = Annotated[float, within(_LEAST, 100, or_zero=True)]
+PartOfVolume = Annotated[float, within(0.0001, 100)]
+Temperature = Annotated[float, within(0.0001, 2, or_zero=True)]
+Weight = Annotated[float, within(_LEAST, 1_000_000, or_zero=True)]
 AverageRanges = Annotated[float, within(0.001, 10_000)]
 """Distance of a stop or target, in ATRs."""
-Money = Annotated[float, _POSITIVE, within(_LEAST, 1e15)]
+Money = Annotated[float, within(_LEAST, 1e15)]
 """A limit in the book's currency, which may be bitcoin or rials."""
-Costs = Annotated[float, Meta(ge=0), within(_LEAST, 1_000, or_zero=True)]
+Costs = Annotated[float, within(_LEAST, 1_000, or_zero=True)]
 """In basis points; at most a tenth of the traded value."""
-Fee = Annotated[float, within(_LEAST, 1_000, or_zero=True)]
 MakerFee = Annotated[float, within(-10, 1_000)]
 """In basis points; negative if the venue pays for resting orders."""
 RuleSetting = Annotated[float, within(-1e15, 1e15)]
 
-Texts = Annotated[int, within(0, 64, always=True)]
-Chars = Annotated[int, within(40, 4_000, always=True)]
-Likeness = Annotated[int, within(0, 100, always=True)]
-Calls = Annotated[int, within(1, 256, always=True)]
-Tokens = Annotated[int, within(64, 16_384, always=True)]
-Count = Annotated[int, _COUNT, within(1, 1_000_000_000)]
+Texts = Annotated[int, within(0, 64)]
+Chars = Annotated[int, within(40, 4_000)]
+Likeness = Annotated[int, within(0, 100)]
+Calls = Annotated[int, within(1, 256)]
+Tokens = Annotated[int, within(64, 16_384)]
+Count = Annotated[int, within(1, 1_000_000_000)]
 """Number of bars, orders or trades, or a version, which may be a date."""
-Seconds = Annotated[int, _COUNT, within(1, _LONGEST_DAYS * _DAY_S)]
-Minutes = Annotated[int, _COUNT, within(1, _LONGEST_DAYS * _DAY_S // 60)]
-MarkMinutes = Annotated[int, _COUNT, within(1, 100_000)]
+Seconds = Annotated[int, within(1, _LONGEST_DAYS * _DAY_S)]
+Minutes = Annotated[int, within(1, _LONGEST_DAYS * _DAY_S // 60)]
+MarkMinutes = Annotated[int, within(1, 100_000)]
 """At most about two months, because a replay continues to the next mark after the last price."""
-MinutesOrNone = Annotated[int, Meta(ge=0), within(0, _LONGEST_DAYS * _DAY_S // 60)]
-Hours = Annotated[int, _COUNT, within(1, _LONGEST_DAYS * 24)]
-HalfLife = Annotated[float, _POSITIVE, within(0.001, _LONGEST_DAYS * _DAY_S // 60)]
+MinutesOrNone = Annotated[int, within(0, _LONGEST_DAYS * _DAY_S // 60)]
+Hours = Annotated[int, within(1, _LONGEST_DAYS * 24)]
+HalfLife = Annotated[float, within(0.001, _LONGEST_DAYS * _DAY_S // 60)]
 """In minutes."""
-Delay = Annotated[int, Meta(ge=0), within(0, _DAY_S * 1_000)]
+Delay = Annotated[int, within(0, _DAY_S * 1_000)]
 """In milliseconds."""
 
 Step = Annotated[Decimal, within(1e-18, 1e9)]
@@ -87,3 +80,13 @@ Amount = Annotated[Decimal, within(0, 1e12)]
 
 class Section(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A section of a book. Unknown names are an error."""
+
+
+S = TypeVar("S", bound=Section)
+
+
+def bounded(section: S) -> S:
+    """Return a section if all its settings are within their bounds. Raises ValidationError, as decoding it does."""
+    if fault := record_test(type(section))(section):
+        raise ValidationError(f"{fault.reason}, at `{fault.path}`")
+    return section

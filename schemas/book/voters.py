@@ -43,9 +43,9 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     temperature: Temperature | None = None
     """Sampling temperature; 0 gives the most repeatable answers. Null sends none, because many models do not accept
     it."""
-    max_reply_tokens: Tokens | None = FIRST_REPLY_TOKENS
-    """Maximum length of a reply, in tokens, thinking included. Null, the default of a hosted model, allows 1,024
-    tokens, and 16,384 once the model has used those up by thinking."""
+    max_reply_tokens: Tokens | None = None
+    """Maximum length of a reply, in tokens, thinking included. Null allows 1,024 tokens, and 16,384 once a hosted
+    model has used those up by thinking."""
     reasoning_effort: Literal["none", "minimal", "low", "medium", "high", "xhigh", "max"] | None = None
     """For kind `openai`: how long a reasoning model thinks."""
     seed: Annotated[int, within(0, 2**31 - 1)] | None = None

@@ -67,7 +67,7 @@ class OutcomeMeasured(Event, frozen=True, kw_only=True):
     correct: bool
     """True if the price rose after a BUY or fell after a SELL."""
     best_pct: NonNegativeFloat | None = None
-    """Furthest move in the predicted direction. Like the next three, it needs `outcomes.detailed`."""
+    """Furthest move in the predicted direction. Like the next three, it is null if the book asks no voters."""
     worst_pct: NonPositiveFloat | None = None
     """Furthest move against the prediction."""
     timeframe: Timeframe | None = None

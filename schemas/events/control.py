@@ -171,12 +171,10 @@ class HistoryGiven(Command, frozen=True, kw_only=True):
 class BacklogFound(Event, frozen=True, kw_only=True):
     """The sequencer was down or fell behind.
 
-    The book processes what was observed before `until`, but opens no position on it.
+    The book processes what was observed before `until`, but opens no position on it. A manual `flat` still works.
     """
 
     until: Time
-    allows_flat: bool = False
-    """Whether a manual `flat` works meanwhile. False only in journals of release 0.1.0, which refused it."""
 
 
 class ClockTicked(Event, frozen=True, kw_only=True):

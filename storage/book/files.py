@@ -49,7 +49,7 @@ def parse_settings(settings: dict[str, Any], path: Path) -> Book:
     """Build a book like `build_book`, without running any of its Python files."""
     data = load_files(deepcopy(settings), path)
     try:
-        return parse_book(data, is_stored=_is_stored(path))
+        return parse_book(data)
     except BookError as error:
         raise BookError(f"{path}: {_explained(str(error))}") from None
 

@@ -26,7 +26,7 @@ _KIND_BY_TEXT: tuple[tuple[str, re.Pattern[str], NoticeKind | None], ...] = (
 )
 """The agent ("" for a worker), its text, and the kind; the first match counts.
 
-`AlertRaised` has no kind, and adding one would change the bytes of old logs. An alert may quote outside text, so a
+`AlertRaised` has no kind. An alert may quote outside text, so a
 pattern matches only where its author's own words are.
 """
 _KIND_BY_BREAKER: dict[Breaker, tuple[NoticeKind, Severity]] = {

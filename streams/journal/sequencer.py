@@ -296,7 +296,7 @@ class Sequencer:
         until = self._backlog_until[book] = max(now, at + 1)
         since = last or event.observed_at  # it must not move the book's time
         name = market_id(book, "backlog", until)
-        found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until, allows_flat=True)
+        found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
         lines.append(self._journal.entry(found, book))
 
     def _write(self, lines: list[bytes]) -> None:

@@ -157,9 +157,9 @@ def clock(minutes: float) -> ClockTicked:
     return make_input(ClockTicked, minutes, "book")
 
 
-def backlog(minutes: float, until: float, *, allows_flat: bool = True) -> BacklogFound:
+def backlog(minutes: float, until: float) -> BacklogFound:
     """Return a backlog: everything observed before `until` is old."""
-    return make_input(BacklogFound, minutes, "book", until=at(until), allows_flat=allows_flat)
+    return make_input(BacklogFound, minutes, "book", until=at(until))
 
 
 def pause(minutes: float) -> BookPaused:

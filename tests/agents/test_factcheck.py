@@ -34,7 +34,8 @@ def fate(scene: Scene, text: Event) -> str:
 
 
 @pytest.mark.parametrize(
-    ("author", "expected"), [("Reuters", "vetted"), ("REUTERS", "vetted"), ("reuters_", "unknown_source")]
+    ("author", "expected"),
+    [("Reuters", "vetted"), ("REUTERS", "vetted"), ("reuters_", "disguised"), ("nobody", "unknown_source")],
 )
 def test_only_listed_sources_are_vetted_if_the_book_lists_any(author: str, expected: str) -> None:
     scene = scene_of(sources=["reuters", "AP"])

@@ -399,11 +399,6 @@ def test_rejects_invalid_source_weights(weights: dict[str, float]) -> None:
         parse_book({"name": "b", "instruments": [{"id": BTC}], "text": {"source_weights": weights}})
 
 
-def test_the_state_contains_no_weights_unless_configured() -> None:
-    assert pack(features_with({}).state) == pack(features_with({"half_life_min": 4.0}).state)
-    assert b"weights" not in pack(features_with({}).state)
-
-
 def test_source_weights_survive_a_restart_and_expire_with_their_texts() -> None:
     settings: dict[str, object] = {"source_weights": {"wire": 3.0, "ann": 0.5}, "window_min": 5}
     features, again = features_with(settings), Features(make_book([BTC], text=settings))

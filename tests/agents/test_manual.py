@@ -5,12 +5,9 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.bulk.desk import Saved
-from quorum.agents.pipeline import Desk
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
@@ -147,7 +144,6 @@ def test_a_declined_request_leaves_no_trace_in_a_book_with_its_own_rule() -> Non
         ("short", kill(5), 6, "kill switch"),
         ("short", bar(5, 121.0), 6, "the price has passed the stop"),
         ("short", backlog(5, 60), 6, "breaker"),
-        ("flat", backlog(5, 60, allows_flat=False), 6, "breaker"),
         ("flat", bar(5, 104.0), 10, "not confirmed in time"),
     ],
 )
@@ -212,16 +208,6 @@ def test_new_settings_keep_a_manual_position_unless_they_forbid_it(is_allowed: b
     [btc], risk = before.book.instruments, replace(before.book.risk, manual_trades=is_allowed)
     desk = continued(before, replace(before.book, instruments=(replace(btc, id=ETH), btc), risk=risk), NO_CODE)
     assert targets(desk.apply(bar(5, 104.0))) == proposed
-
-
-def test_a_snapshot_from_before_manual_trades_is_restored() -> None:
-    old = long_by_strategy().desk
-    expected, desk = old.snapshot(), Desk(old.book)
-    old.strategy.state.signals = old.strategy.state.signals[:, :8]
-    saved = msgspec.msgpack.decode(old.snapshot(), type=Saved)
-    del saved.agents["manual"]
-    desk.restore(msgspec.msgpack.encode(saved))
-    assert desk.snapshot() == expected
 
 
 def test_the_operator_reads_what_risk_decided() -> None:

@@ -65,7 +65,7 @@ def test_numbers_are_compared_by_value() -> None:
 def test_a_wrong_table_stops_only_books_that_use_it(read: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
     table.cache_clear()
     monkeypatch.setattr("quorum.agents.text.table.get_data", read)
-    assert fate(scene_of(defences="basic"), tweet(1, "a quiet day")) == "vetted"
+    assert fate(scene_of(similar_pct=0, corroborate_min=0), tweet(1, "a quiet day")) == "vetted"
     with pytest.raises(ArchiveError, match="reinstall Quorum"):
         scene_of(meaning_pct=60)
 
@@ -84,7 +84,7 @@ def test_a_wrong_table_stops_only_books_that_use_it(read: Mock, monkeypatch: pyt
     ],
 )
 def test_drops_a_recent_paraphrase_that_adds_nothing(pct: int, minutes: int, text: str, expected: str) -> None:
-    scene, restored = (scene_of(defences="basic", meaning_pct=pct) for _ in range(2))
+    scene, restored = (scene_of(similar_pct=0, corroborate_min=0, meaning_pct=pct) for _ in range(2))
     assert fate(scene, tweet(1, STORY)) == "vetted"
     restored.desk.restore(scene.snapshot())
     for each in (scene, restored):
@@ -120,13 +120,13 @@ def test_a_paraphrase_confirms_a_claim_only_from_a_second_source() -> None:
 
 
 def test_a_stranger_cannot_silence_news_by_guessing_it() -> None:
-    scene = scene_of(defences="basic", sources=[], meaning_pct=60)
+    scene = scene_of(similar_pct=0, corroborate_min=0, sources=[], meaning_pct=60)
     assert fate(scene, tweet(1, STORY, author="stranger")) == "vetted"
     assert fate(scene, tweet(2, RETOLD)) == "vetted"
 
 
 def test_keeps_an_article_with_a_known_title_and_a_new_claim() -> None:
-    scene = scene_of(defences="basic", meaning_pct=60)
+    scene = scene_of(similar_pct=0, corroborate_min=0, meaning_pct=60)
     assert fate(scene, news(1, "Market update", "A quiet day")) == "vetted"
     assert fate(scene, news(2, "Market update", "Kraken was hacked")) == "vetted"
 

@@ -177,11 +177,11 @@ def test_excursions_count_only_prices_after_the_prediction(
     assert (outcome.timeframe, outcome.regime) == ("5m", "calm")
 
 
-@pytest.mark.parametrize(("detailed", "best_pct"), [(True, 25.0), (False, None)])
-def test_excursions_follow_their_instrument_but_not_across_a_gap(detailed: bool, best_pct: float | None) -> None:
+@pytest.mark.parametrize(("models", "best_pct"), [(3, 25.0), (0, None)])
+def test_excursions_follow_their_instrument_but_not_across_a_gap(models: int, best_pct: float | None) -> None:
     scene, request = asked_scene(models=2)
     scene.send(verdict(request, "BUY", 11, horizon_ms=MINUTE_MS))
-    other = Desk(make_book([ETH, BTC], outcomes={"detailed": detailed}))
+    other = Desk(make_book([ETH, BTC], models=models))
     other.restore(scene.snapshot())
     other.apply(bar(13, 100.0, 125.0))
     scene.desk.restore(other.snapshot())

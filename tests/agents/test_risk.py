@@ -52,7 +52,8 @@ def test_order_size_follows_from_equity_conviction_and_settings(
         assert rejection_of(answers) == ("too small", "min_notional", "1", "0.15")
         return
     approval = only(TradeApproved, answers)
-    assert (approval.side, approval.quantity, approval.clamps) == ("buy", Decimal(quantity), ())
+    assert (approval.side, approval.quantity) == ("buy", Decimal(quantity))
+    assert [clamp.limit for clamp in approval.clamps] == (["conviction"] if quantity == "50" else [])
     assert only(OrderRequested, answers).quantity == Decimal(quantity)
 
 

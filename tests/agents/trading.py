@@ -18,7 +18,7 @@ LOOSE_LIMITS: dict[str, Any] = {
     "order_pct": 10.0,
     "max_position_pct": 1e6,
     "max_exposure_pct": 1e6,
-    "confidence_threshold": None,
+    "confidence_threshold": 0,
 }
 """Limits that never cut an order."""
 

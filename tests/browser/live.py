@@ -19,7 +19,7 @@ BOOK = make_book(
     name="btc",
     models=0,
     breakers={"max_drawdown_pct": 20},
-    text={"keys": ["BTC"], "defences": "strict"},
+    text={"keys": ["BTC"], "similar_pct": 75, "corroborate_min": 60},
     risk={"manual_trades": True, "max_price_age_s": 3_600, "confirm_within_s": 3_600},
 )
 """It trades only on request, and nothing in it expires while a test runs."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -78,12 +77,6 @@ def test_variables_that_disagree_are_refused(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setenv("CONFIDENCE_THRESHOLD", "0.8")
     monkeypatch.setenv("QUORUM_RISK_CONFIDENCE_THRESHOLD", "0.6")
     assert "unset one" in refusal("replay", BOOK)
-
-
-def test_the_book_of_an_old_run_does_not_get_the_defaults_of_a_file(tmp_path: Path) -> None:
-    shutil.unpack_archive(SESSION.with_name("frozen-session.zip"), tmp_path)
-    books = [load_book(tmp_path / "session" / name) for name in ("book.json", "book.yaml")]
-    assert [book.risk.confidence_threshold for book in books] == [None, 0.7]
 
 
 @pytest.mark.parametrize(

@@ -233,7 +233,7 @@ def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
     vote = fake.question("A@x", START, [("BUY", 0.8, "up\x1b[2J"), ("BUY", 0.6, "so"), ("", 0.0, "")], [])
     order = fake.order("A@x", START, "buy", "1", consensus=vote.id)
     out = quorum("why", order.id, "--run", fake.write()).out
-    assert "prompt v1\n" in out
+    assert "prompt v2\n" in out
     assert "  BUY by 2 of 3, confidence 0.7\n  vader: BUY 0.8\n  textblob: BUY 0.6\n  trend: none (timeout)\n" in out
     assert "  up\\x1b[2J\n" in out
 

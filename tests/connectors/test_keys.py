@@ -46,7 +46,7 @@ def test_a_settings_file_cannot_send_an_arbitrary_environment_variable(
 
 def _opened(settings: dict[str, Any]) -> object:
     if settings["kind"] in ("openai", "anthropic"):
-        return provider_of(msgspec.convert(settings | {"model_id": "m"}, ModelSettings), "v1", 1.0)
+        return provider_of(msgspec.convert(settings | {"model_id": "m"}, ModelSettings), 1.0)
     return open_feed("f", msgspec.convert(settings, Kind))
 
 
@@ -143,9 +143,9 @@ def test_aws_credentials_are_sent_only_to_bedrock_hosts(other: dict[str, str], m
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_BEARER_TOKEN_BEDROCK"):
         monkeypatch.setenv(name, SECRET)
     settings = {"kind": "bedrock", "model_id": "m", "region": "us-east-1"}
-    provider_of(msgspec.convert(settings, ModelSettings), "v1", 1.0)
+    provider_of(msgspec.convert(settings, ModelSettings), 1.0)
     own = {"endpoint": "https://bedrock-runtime-fips.us-east-1.amazonaws.com"}
-    provider_of(msgspec.convert(settings | own, ModelSettings), "v1", 1.0)
+    provider_of(msgspec.convert(settings | own, ModelSettings), 1.0)
     with pytest.raises(Exception, match=r"AWS credentials may not be sent to|is not an AWS region") as refused:
-        provider_of(msgspec.convert(settings | other, ModelSettings), "v1", 1.0)
+        provider_of(msgspec.convert(settings | other, ModelSettings), 1.0)
     assert SECRET not in str(refused.value)

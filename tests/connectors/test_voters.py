@@ -67,7 +67,7 @@ def ask(*parts: PromptPart) -> VerdictRequested:
         instrument="A@x",
         model="any",
         prompt=(InstructionPart(text="Vote."), *parts),
-        prompt_version="v1",
+        prompt_version="v2",
         prompt_sha256="0" * 64,
         deadline_at=NOW + NS_PER_S,
         trigger="cadence",

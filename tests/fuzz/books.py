@@ -83,7 +83,7 @@ models:
   near: {kind: trend}
 analysts: {models: [far, near], prompt: numbers}
 budget: {per_day_usd: 5, models: {far: {per_call_usd: 1}}}
-text: {sources: [wire], source_weights: {wire: 2.0}, half_life_min: 5, defences: strict, meaning_pct: 60}
+text: {sources: [wire], source_weights: {wire: 2.0}, half_life_min: 5, similar_pct: 75, meaning_pct: 60}
 """
 
 

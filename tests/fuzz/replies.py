@@ -157,7 +157,7 @@ class Services:
         for wire in WIRES:
             for secret in (AWS_SECRET,) if wire.kind == "bedrock" else SECRETS:
                 patch.setenv("AWS_SECRET_ACCESS_KEY" if wire.kind == "bedrock" else "QUORUM_TEST_KEY", secret)
-                self._providers[wire.kind, secret] = provider_of(_settings(wire), "v1", 5.0)
+                self._providers[wire.kind, secret] = provider_of(_settings(wire), 5.0)
         converse: Any = self._providers["bedrock", AWS_SECRET]
         converse._converse.__self__.meta.events.register("before-send", self._send)
 

@@ -37,7 +37,7 @@ class FakePaidClient:
     def __init__(self, name: str, book: Book, budget: Budget, log: Log, clock: Callable[[], int], call: Call) -> None:
         self._name, self._book, self._budget, self._log, self._clock = name, book, budget, log, clock
         self._call = call
-        self._parameters = parameters_sha256(book.models[name], book.analysts.prompt_version)
+        self._parameters = parameters_sha256(book.models[name])
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         now, cost = self._clock(), Decimal(0)

@@ -31,9 +31,12 @@ def test_takes_over_open_positions_and_finishes_them(version: str, kafka: Kafka,
     assert deciding == {run.name: this_software().code_sha256 for run in recording.runs}
 
 
-def test_a_release_that_decides_differently_does_not_trade_a_restored_past_again(kafka: Kafka, tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", RECORDED[-1:])
+def test_a_release_that_decides_differently_does_not_trade_a_restored_past_again(
+    version: str, kafka: Kafka, tmp_path: Path
+) -> None:
     """A restored cluster has no consumer offsets, so its desk starts before every snapshot."""
-    recording = Recording("0.1.0", tmp_path / "state")
+    recording = Recording(version, tmp_path / "state")
     restore(kafka, recording.store, ["journal", "books", "snapshots", "progress"])
     with upgrade(kafka, tmp_path, recording.outside.now) as session:
         session.root = other_release(tmp_path / "release")
@@ -44,5 +47,5 @@ def test_a_release_that_decides_differently_does_not_trade_a_restored_past_again
             lambda: bool(session.events(ProcessingFailed, "managed") or session.events(OrderRequested, "managed")),
         )
         assert not session.events(OrderRequested, "managed")
-        assert "Quorum 0.1.0" in session.events(ProcessingFailed, "managed")[0].error
+        assert f"Quorum {version}" in session.events(ProcessingFailed, "managed")[0].error
         assert session.events(SoftwareChanged, "managed") == recorded

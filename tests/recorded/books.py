@@ -24,7 +24,7 @@ from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.execution import Style
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.control import BacklogFound, BookResumed, HistoryGiven, PastBar, WriteOffRequested
+from quorum.schemas.events.control import BookResumed, HistoryGiven, PastBar, WriteOffRequested
 from quorum.schemas.events.lessons import ReviewRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
@@ -43,17 +43,6 @@ RESEEDED = (
     181, 184, 185, 188, 194,
 )  # fmt: skip
 """Books that use a second seed, because nothing was filled with their first."""
-SWITCHES: dict[str, object] = {
-    "analysts.prompt_version": "v2",
-    "breakers.check_fills": True,
-    "features.regime_bars": 1000,
-    "outcomes.detailed": True,
-    "risk.confidence_threshold": 0.7,
-    "risk.log_checks": True,
-    "text.compare_facts": True,
-    "text.defences": "strict",
-}
-"""Settings whose other values only keep an earlier behaviour. Deleting one must not change a digest."""
 OPERATOR_KEY = Ed25519PrivateKey.from_private_bytes(bytes(32))
 SEATS = {"good": "m0", "fickle": "m1", "bad": "m2"}
 """Candidates of a rollout, and the voters that they may replace."""
@@ -119,13 +108,14 @@ class Case:
 
 def _basics(case: Case, random: Random) -> None:
     """Set what the hostile books leave to defaults, so that a new default does not change a digest."""
-    book, minutes = case.book, case.bar_min
-    case.set({path: value for path, value in SWITCHES.items() if _has_setting(book, path)})
+    minutes = case.bar_min
     case.set(
         {
             "mark_every_min": min(15 * minutes, 10 * 1440),
             "text.max_age_s": 3600 * minutes,
             "text.window_min": 30 * minutes,
+            "text.corroborate_min": 30 * minutes,
+            "text.similar_pct": 75,
             "text.crash_move_pct": 0.5,
             "analysts.on_news": True,
             "consensus.min_confidence": random.choice((0.0, 0.2)),
@@ -138,11 +128,6 @@ def _basics(case: Case, random: Random) -> None:
     )
     for _ in range(2):  # otherwise many books would stay halted for most of their run
         case.command(BookResumed, random.random())
-
-
-def _has_setting(book: Book, path: str) -> bool:
-    section, name = path.split(".")
-    return hasattr(getattr(book, section, None), name)
 
 
 def _simulated(option: Callable[[Scenario], Scenario]) -> Callable[[Case, Random], None]:
@@ -363,8 +348,7 @@ def case_of(number: int) -> Case:
         if random.random() < share and not set(conflicts).intersection(case.options):
             apply(case, random)
             case.options.append(name)
-    flat: dict[str, Any] = {"allows_flat": True} if "allows_flat" in BacklogFound.__struct_fields__ else {}
-    case.inputs += [*case.scenario.commands, *(replace(each, **flat) for each in case.scenario.backlogs)]
+    case.inputs += [*case.scenario.commands, *case.scenario.backlogs]
     return case
 
 
@@ -409,6 +393,7 @@ def changed(case: Case, book: Book, random: Random) -> Book:
             random.choice(others)(random, settings, known)
         paths = random.sample(tuple(VALUES), random.choice((0, 1, 2)))
         try:
-            return parse_book(with_values(settings, {path: random.choice(VALUES[path]) for path in paths}))
+            settings = with_values(settings, {path: random.choice(VALUES[path]) for path in paths})
+            return parse_book(with_values(settings, {"text.corroborate_min": settings["text"]["window_min"]}))
         except BookError:
             continue  # the settings contradict each other; draw again

@@ -15,10 +15,19 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
-from tests.recorded.books import SWITCHES
 from tests.simulation.hostile import START
 
 RECORD = Path(__file__).with_name("digests")
+UNTRACED_SETTINGS = (
+    "analysts.prompt_version",
+    "features.regime_bars",
+    "risk.confidence_threshold",
+    "risk.log_checks",
+    "text.compare_facts",
+    "text.corroborate_min",
+    "text.similar_pct",
+)
+"""Settings that no book varies on its own."""
 FIELDS = {
     "OrderRequested": (
         "orders",
@@ -96,7 +105,7 @@ def trace(book: Book, events: Sequence[Event]) -> Iterator[str]:
         if "settings" in fields:
             before, after = settings, _flat(msgspec.json.decode(fields["settings"]))
             fields["settings"] = {
-                path: x for path, x in after.items() if before.get(path) != x and path not in SWITCHES
+                path: x for path, x in after.items() if before.get(path) != x and path not in UNTRACED_SETTINGS
             }
             settings = after if fields["type"] == "BookChanged" else before
         if "prompt" in fields:

@@ -97,7 +97,7 @@ class FakeRun:
                 VerdictRequested,
                 at,
                 prompt=tuple(prompt),
-                prompt_version="v1",
+                prompt_version="v2",
                 prompt_sha256="0" * 64,
                 deadline_at=at + 30 * NS_PER_S,
                 trigger="cadence",

@@ -58,7 +58,7 @@ def request(number: int = 0, model: str = "words", **changes: object) -> Verdict
         instrument="A@x",
         model=model,
         prompt=prompt,
-        prompt_version="v1",
+        prompt_version="v2",
         prompt_sha256=sha256(b"\n".join(map(encode, prompt))).hexdigest(),
         deadline_at=at + 30 * NS_PER_S,
         trigger="cadence",

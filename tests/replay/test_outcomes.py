@@ -21,7 +21,7 @@ from tests.replay.test_questions import asking, quiet
 BOOK = asking(
     instruments=2,
     features=FeatureSettings(ema_fast=5, ema_slow=12, regime_bars=1000),
-    outcomes=OutcomeSettings(detailed=True, scorecard_days=1),
+    outcomes=OutcomeSettings(scorecard_days=1),
 )
 MARKET = quiet(1, 600, 2)
 MARKET.number += NS_PER_DAY - 450 * NS_PER_MIN

@@ -35,6 +35,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["venue"] = {"fees": {"m": {"maker_bps": 1, "taker_bps": 1}}}
     if "groups" in number.path:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
+    if "hours" in number.path:
+        book["risk"] = {"hours": {"m": {"sessions": ["09:30-16:00"]}}}
     if "take_profits" in number.path:
         book["exits"] = {"take_profits": [{"at_atr": 1, "close_pct": 1}]}
     if "trained" in number.path:
@@ -46,7 +48,7 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
     node: Any = book
     for step, following in zip(number.path, number.path[1:], strict=False):
         node = node[step] if isinstance(node, list) else node.setdefault(step, [] if following == 0 else {})
-    node[number.path[-1]] = value
+    node["2024-01-01" if "utc_offsets" in number.path else number.path[-1]] = value
     return book
 
 
@@ -102,10 +104,10 @@ def test_rejects_a_maker_rebate_larger_than_the_taker_fee() -> None:
         parse_book(PLAIN | {"venue": {"maker_bps": -5.0, "taker_bps": 1.0}})
 
 
-def test_saved_settings_stay_readable_after_bounds_are_tightened() -> None:
-    """An older version accepted them, and the book keeps them until someone changes them."""
+def test_saved_settings_out_of_bounds_are_refused() -> None:
     old = {"venue": {"taker_bps": -1e9}, "strategy": {"mode": "advisory", "stop_atr": 0.0}, "cash": "1e18"}
     settings = settings_of(convert(PLAIN | old, Book))
-    assert settings_of(book_of(settings)) == settings
+    with pytest.raises(BookError, match="`cash`"):
+        book_of(settings)
     with pytest.raises(BookError):
         parse_book(json.decode(settings))

@@ -43,7 +43,7 @@ ONE_OF: dict[str, tuple[Any, ...]] = {
     "features.atr": (2, 5),
     "text.source_weights": ({}, {"wire": 2.0}, {"ann": 0.0}),
     "text.half_life_min": (None, 10.0),
-    "text.defences": ("basic", "strict"),
+    "text.similar_pct": (0, 75),
     "text.meaning_pct": (0, 60),
     "text.sources": ((), ("wire", "ann")),
     "text.window_min": (5, 60),

@@ -226,7 +226,7 @@ def enters_on_a_backlog(log: LogBuilder, entry: str) -> None:
 
 def asks_on_a_backlog(log: LogBuilder, entry: str) -> None:
     log.add(BacklogFound, 1.1, "book", until=at(5))
-    question: dict[str, Any] = {"question": "q", "model": "m", "prompt": (), "prompt_version": "v1"}
+    question: dict[str, Any] = {"question": "q", "model": "m", "prompt": (), "prompt_version": "v2"}
     log.add(VerdictRequested, 2, instrument=BTC, deadline_at=at(3), trigger="cadence", prompt_sha256="0", **question)
 
 

@@ -237,8 +237,8 @@ def test_prices_that_piled_up_while_the_clock_went_on_are_a_backlog(world: World
     assert [type(before) for before, entry in pairwise(entries) if entry.id == first] == [BacklogFound]
 
 
-def test_an_outage_of_the_sequencer_is_a_backlog_that_allows_flat(world: World) -> None:
+def test_an_outage_of_the_sequencer_is_a_backlog(world: World) -> None:
     world.run(10)
     world.now += 6 * NS_PER_S
     world.run(10)
-    assert [entry.allows_flat for _, entry in world.entries if isinstance(entry, BacklogFound)] == [True]
+    assert sum(isinstance(entry, BacklogFound) for _, entry in world.entries) == 1

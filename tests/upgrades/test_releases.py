@@ -16,6 +16,8 @@ from tests.tiers import sampled
 from tests.upgrades.compatibility import incompatibilities
 from tests.upgrades.recordings import RECORDED, ROOT, Recording, released
 
+UNPUBLISHED = "0.1.0"
+"""No later version reads its logs."""
 PLANTED = {
     "a field of the desk's state is renamed": (
         "agents/portfolio.py",
@@ -45,7 +47,7 @@ PLANTED = {
 CHECK = """
 import pathlib, sys
 from tests.upgrades.compatibility import Recording, incompatibilities
-for finding in incompatibilities(Recording("0.1.0", pathlib.Path("recording"))):
+for finding in incompatibilities(Recording(sys.argv[2], pathlib.Path("recording"))):
     print(finding)
     if sys.argv[1] in finding:
         break
@@ -54,8 +56,9 @@ for finding in incompatibilities(Recording("0.1.0", pathlib.Path("recording"))):
 
 def test_every_release_in_the_changelog_has_a_recording() -> None:
     versions = released((ROOT / "CHANGELOG.md").read_text("utf-8"))
-    assert "0.1.0" in versions
-    assert sorted(versions) == RECORDED, "record a release with `python -m tests.upgrades.record COMMIT`"
+    assert sorted(set(versions) - {UNPUBLISHED}) == RECORDED, (
+        "record a release with `python -m tests.upgrades.record COMMIT`"
+    )
 
 
 def test_only_headings_with_a_version_are_releases() -> None:
@@ -73,7 +76,8 @@ def test_the_current_code_continues_what_a_release_wrote(version: str, tmp_path:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", sampled(PLANTED, 4))
-def test_a_planted_incompatibility_is_caught(name: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", RECORDED[-1:])
+def test_a_planted_incompatibility_is_caught(name: str, version: str, tmp_path: Path) -> None:
     file, old, new, finding = PLANTED[name]
     path = shutil.copytree(ROOT / "quorum", tmp_path / "quorum") / file
     source = path.read_text("utf-8")
@@ -81,7 +85,7 @@ def test_a_planted_incompatibility_is_caught(name: str, tmp_path: Path) -> None:
     path.write_text(source.replace(old, new), "utf-8")
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "QUORUM_KERNELS": "interpreted"}
     done = subprocess.run(
-        [sys.executable, "-c", CHECK, finding],
+        [sys.executable, "-c", CHECK, finding, version],
         cwd=tmp_path,
         env=environment,
         capture_output=True,

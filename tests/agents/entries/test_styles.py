@@ -5,12 +5,10 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
-from quorum.agents.pipeline import Desk
 from quorum.agents.running import continued, held_by
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
@@ -165,14 +163,3 @@ def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:
     desk = continued(scene.desk, book, NO_CODE)
     assert only(ScheduleEnded, desk.follow([make_input(BookChanged, 2, "book", settings="")])).reason == "new settings"
     assert (desk.orders.state.heading.tolist(), desk.orders.state.due) == ([0, 0], NEVER)
-
-
-def test_a_snapshot_from_before_there_were_styles_is_restored() -> None:
-    desk = started("market")[0].desk
-    old = msgspec.msgpack.decode(desk.orders.snapshot())
-    del old["schedules"]
-    for order in old["working"].values():
-        del order["closed"], order["part_of"], order["post_only"]
-    restored = Desk(desk.book).orders
-    restored.restore(msgspec.msgpack.encode(old))
-    assert restored.snapshot() == desk.orders.snapshot()

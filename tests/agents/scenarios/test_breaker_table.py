@@ -333,11 +333,3 @@ def test_a_frame_longer_than_the_look_ahead_equals_its_rows_one_by_one() -> None
     answers = list(bulk.apply_frame(frame, 0))
     assert answers == [answer for n in range(len(rows)) for answer in single.apply_row(frame, n, n)]
     assert (only(BreakerTripped, answers).seq, bulk.snapshot()) == (600, single.snapshot())
-
-
-def test_breakers_that_were_open_in_an_older_snapshot_stay_open() -> None:
-    stage = staged("drawdown", flash_move_pct=5)
-    saved, restored = stage.desk.breakers.snapshot(), Desk(stage.desk.book).breakers
-    older = {name: value for name, value in msgspec.msgpack.decode(saved).items() if name != "open"}
-    restored.restore(msgspec.msgpack.encode(older | {"tripped": {"drawdown": 0}, "halted": {BTC: at(12)}}))
-    assert restored.snapshot() == saved

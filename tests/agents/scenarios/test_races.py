@@ -32,9 +32,9 @@ def long_at_100(rule: object = "none", **settings: Any) -> tuple[Scene, OrderReq
 
 
 @pytest.mark.parametrize("rule", ["drawdown", "daily_loss", "rolling_loss"])
-@pytest.mark.parametrize(("price", "is_on", "losses"), [(96, True, []), (94, True, [3.0]), (94, False, [])])
-def test_a_fill_trips_a_limit_on_losses(rule: Breaker, price: int, losses: list[float], *, is_on: bool) -> None:
-    stage = Stage(**{BREAKERS[rule].setting: 2}, actions={rule: "stop"}, check_fills=is_on)
+@pytest.mark.parametrize(("price", "losses"), [(96, []), (94, [3.0])])
+def test_a_fill_trips_a_limit_on_losses(rule: Breaker, price: int, losses: list[float]) -> None:
+    stage = Stage(**{BREAKERS[rule].setting: 2}, actions={rule: "stop"})
     stage.send(filled(stage.order(1, stop_price=96.0), 100))
     stage.send(filled(all_of(OrderRequested, stage.emitted)[0], price, minutes=1.5))
     assert [trip.value for trip in stage.trips()] == pytest.approx(losses)
@@ -42,13 +42,13 @@ def test_a_fill_trips_a_limit_on_losses(rule: Breaker, price: int, losses: list[
 
 
 def test_buying_after_a_gap_is_no_loss() -> None:
-    stage = Stage(max_daily_loss_pct=2, check_fills=True)
+    stage = Stage(max_daily_loss_pct=2)
     stage.send(*[filled(stage.order(1, key=key), 106, minutes=1.5) for key in (BTC, ETH)])
     assert stage.trips() == []
 
 
 def test_a_fill_between_the_bars_of_a_hedge_is_no_loss() -> None:
-    stage = Stage(max_daily_loss_pct=2, check_fills=True)
+    stage = Stage(max_daily_loss_pct=2)
     entry = stage.order(1)
     stage.send(filled(entry, 100, "499"), filled(stage.order(1, "short", ETH), 100), bar(2, 90.0))
     stage.send(filled(entry, 90, "1", 2), bar(2, 90.0, key=ETH))

@@ -307,7 +307,7 @@ def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> No
     [
         (book_of(models={"new": {"kind": "vader"}}), ["shadow"]),
         (book_of(rollout={"horizon_min": 60}), ["shadow"]),
-        (book_of(analysts={"prompt_version": "v2"}), ["shadow"]),
+        (book_of(analysts={"mask": True}), ["shadow"]),
         (book_of(rollout={"candidates": [{"model": "new", "replaces": "m2"}]}), ["shadow"]),
         (book_of(rollout={"candidates": []}), ["removed"]),
         (book_of(rollout={"share_pct": 50}, models={"new": {"kind": "trend", "latency_ms": 5}}), []),

@@ -60,7 +60,6 @@ def decided(scene: Scene, event: Event) -> str:
         ({}, {}, {"conviction": 0.69}, "34.5 conviction confidence_threshold"),
         ({}, {}, {"fraction": 0.3}, "30 fraction"),
         ({"confidence_threshold": 0.0}, {}, {"conviction": 0.1}, "10 conviction"),
-        ({"confidence_threshold": None}, {}, {"conviction": 0.1}, "10"),
         ({"scale_by_conviction": False}, {}, {"conviction": 0.69}, "50 confidence_threshold"),
         ({"order_quantity": "1"}, {}, {"conviction": 0.1}, "1"),
         (AT_RISK, {}, {"stop_price": 95.0}, "200"),

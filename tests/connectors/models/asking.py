@@ -64,7 +64,7 @@ def question(**other: Any) -> VerdictRequested:
             ),
             TextPart(cites="tweet", observed_at=AT, source="wire", text="All is well.", sentiment=0.4),
         ),
-        "prompt_version": "v1",
+        "prompt_version": "v2",
         "prompt_sha256": "0" * 64,
         "deadline_at": AT + NS_PER_MIN,
         "trigger": "cadence",
@@ -111,8 +111,8 @@ class Desk:
     def __init__(self, settings: ModelSettings, provider: Provider | None = None, **budget: Any) -> None:
         self.events: list[ModelCallStarted | ModelCallEnded] = []
         self.budget = CappedBudget(BudgetSettings(**budget))
-        provider = provider or provider_of(settings, "v1", 20.0)
-        self.model_client = ModelClient("m", settings, "v1", provider, self.budget, self._emit, time.time_ns)
+        provider = provider or provider_of(settings, 20.0)
+        self.model_client = ModelClient("m", settings, provider, self.budget, self._emit, time.time_ns)
 
     def _emit(self, event: ModelCallStarted | ModelCallEnded) -> None:
         check(event)

@@ -150,7 +150,7 @@ _BOUNDS: tuple[dict[str, Any], ...] = ({"confidence": 1.7}, {"size_hint": -1})
 
 
 @pytest.mark.parametrize(
-    ("schema", "wrong"), [(ANSWER_SCHEMA, _TYPES + _BOUNDS), (strict_schema("v1"), _TYPES)], ids=["tool", "strict"]
+    ("schema", "wrong"), [(ANSWER_SCHEMA, _TYPES + _BOUNDS), (strict_schema(), _TYPES)], ids=["tool", "strict"]
 )
 def test_the_parser_rejects_what_the_json_schema_rejects(
     schema: dict[str, Any], wrong: tuple[dict[str, Any], ...]
@@ -171,7 +171,7 @@ def test_the_answer_schema_has_the_fields_of_an_opinion() -> None:
 
 
 def test_the_strict_schema_requires_every_field_and_allows_null_numbers() -> None:
-    schema = strict_schema("v1")
+    schema = strict_schema()
     assert schema["required"] == list(schema["properties"])
     form = jsonschema.Draft202012Validator(schema)
     assert form.is_valid({**VOTE, **dict.fromkeys(OPTIONAL)})
@@ -182,7 +182,7 @@ def test_the_strict_schema_requires_every_field_and_allows_null_numbers() -> Non
 def test_schema_tool_text_and_correction_fit_in_the_token_margin() -> None:
     rendered = render(question())
     longest = "x" * 1_000  # longer than any UnfitError message
-    added = len(json.dumps(grammar_schema("v1"))) + len(FORM) + len(corrected(rendered, longest).user)
+    added = len(json.dumps(grammar_schema())) + len(FORM) + len(corrected(rendered, longest).user)
     assert added - len(rendered.user) < MARGIN_TOKENS
     with pytest.raises(UnfitError) as unfit:
         parse(json.dumps({**VOTE, "x" * 10_000: 1}))

@@ -70,7 +70,7 @@ def changes(server: Server) -> dict[str, Any]:
 
 JSON_MODE = {"response_format": {"type": "json_object"}}
 MISTRAL = {"detail": [{"loc": ["body", "seed"], "msg": "Extra inputs are not permitted", "input": "temperature"}]}
-STRICT = {"type": "json_schema", "json_schema": {"name": "vote", "strict": True, "schema": strict_schema("v1")}}
+STRICT = {"type": "json_schema", "json_schema": {"name": "vote", "strict": True, "schema": strict_schema()}}
 REFUSALS: dict[str, tuple[Response, dict[str, Any]]] = {
     "GPT-5's limit": (refuses(NO_MAX_TOKENS), {"max_tokens": None, "max_completion_tokens": 1024}),
     "GPT-5's temperature": (refuses("Unsupported value: 'temperature' does not support 0.2"), {"temperature": None}),
@@ -173,7 +173,7 @@ def test_any_other_query_is_refused(query: str, server: Server) -> None:
 
 
 def test_a_grammar_gets_the_bounds_that_it_can_enforce() -> None:
-    fields = grammar_schema("v2")["properties"]
+    fields = grammar_schema()["properties"]
     assert (min(fields["confidence"]["enum"]), max(fields["confidence"]["enum"])) == (0, 1)
     assert all(f"- {name}: " in FORM for name in fields)
 
@@ -282,7 +282,7 @@ def test_the_new_settings_are_sent_and_keep_their_answers_apart(server: Server) 
     assert votes(desk_of(server, VOTES, **CHOSEN))
     assert CHOSEN.items() <= server.requests[0].body.items()
     others: list[dict[str, Any]] = [{}, {"seed": 0}, {"reasoning_effort": "low"}, {"extra_body": {"top_k": 1}}]
-    assert len({parameters_sha256(model_in_a_file(**each), "v1") for each in others}) == len(others)
+    assert len({parameters_sha256(model_in_a_file(**each)) for each in others}) == len(others)
 
 
 @pytest.mark.parametrize(
@@ -303,7 +303,7 @@ def test_extra_body_cannot_touch_the_model_the_messages_or_the_limits(body: dict
     with pytest.raises(BookError, match=r"models\.m\.extra_body"):
         model_in_a_file(extra_body=body)
     with pytest.raises(BookError, match="extra_body"):
-        provider_of(settings_of(OPENAI, server, extra_body=body), "v1", 1.0)
+        provider_of(settings_of(OPENAI, server, extra_body=body), 1.0)
 
 
 @pytest.mark.parametrize(

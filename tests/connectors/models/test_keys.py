@@ -93,7 +93,7 @@ def test_a_missing_key_or_region_is_a_one_line_error_that_names_the_model(
 
 def test_bedrock_rejects_api_key_env() -> None:
     with pytest.raises(BookError, match="remove api_key_env"):
-        provider_of(settings("bedrock", api_key_env="MINE"), "v1", 30.0)
+        provider_of(settings("bedrock", api_key_env="MINE"), 30.0)
 
 
 def test_an_offline_voter_gets_no_model_client(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -101,7 +101,7 @@ def test_an_offline_voter_gets_no_model_client(monkeypatch: pytest.MonkeyPatch) 
     book = _book("openai", other={"kind": "vader"})
     assert list(model_clients(book, CappedBudget(BudgetSettings()), lambda _: None, lambda: 0)) == ["it"]
     with pytest.raises(BookError, match="kind vader"):
-        provider_of(book.models["other"], "v1", 30.0)
+        provider_of(book.models["other"], 30.0)
 
 
 def test_rejects_a_model_without_a_known_price(monkeypatch: pytest.MonkeyPatch) -> None:

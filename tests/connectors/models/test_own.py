@@ -134,7 +134,7 @@ def test_a_local_model_is_known_by_the_content_of_its_file(tmp_path: Path) -> No
         return ModelSettings(kind="local", weights=read_weights(tmp_path / name))
 
     first, copy, changed = model("a", b"GGUF1"), model("b", b"GGUF1"), model("a", b"GGUF2")
-    assert parameters_sha256(first, "v1") == parameters_sha256(copy, "v1") != parameters_sha256(changed, "v1")
+    assert parameters_sha256(first) == parameters_sha256(copy) != parameters_sha256(changed)
     assert first.weights is not None
     with pytest.raises(BookError, match="has changed since the book was read"):
         LlamaVoter(first.weights, first)

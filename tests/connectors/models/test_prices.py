@@ -91,5 +91,5 @@ def test_a_call_never_costs_more_than_its_worst_case(text: str, added: int, most
 
 
 def test_the_token_margin_covers_the_answer_schema_and_its_wrapping() -> None:
-    form = json.dumps([strict_schema("v1"), TOOL, TOOL_TEXT])
+    form = json.dumps([strict_schema(), TOOL, TOOL_TEXT])
     assert len(form.encode()) + 1024 <= MARGIN_TOKENS

@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.analysts import INSTRUCTIONS, instruction_of
+from quorum.agents.analysts import instruction_of
 from quorum.connectors.models.prompts import ALL_TEXTS_CHARS, SOURCE_CHARS, TEXT_CHARS, quoted, render, sent_sha256
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument
+from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, PromptPart, TextPart, VerdictRequested
 
 NOW = 1_700_000_000 * NS_PER_S
-BOOK = Book(name="b", instruments=(Instrument(id="A@x"),), analysts=AnalystSettings(prompt_version="v2"))
+BOOK = Book(name="b", instruments=(Instrument(id="A@x"),))
 GOLDEN = Path(__file__).parent / "prompts"
 PRICE = PricePart(
     cites="bar-1",
@@ -42,7 +42,7 @@ TEXTS = (
 )
 
 
-def asked(*parts: PromptPart, text: str = INSTRUCTIONS["v1"]) -> VerdictRequested:
+def asked(*parts: PromptPart, text: str = instruction_of(BOOK).text) -> VerdictRequested:
     return VerdictRequested(
         id="request",
         key="BTC/USDT@binance",
@@ -52,7 +52,7 @@ def asked(*parts: PromptPart, text: str = INSTRUCTIONS["v1"]) -> VerdictRequeste
         instrument="BTC/USDT@binance",
         model="any",
         prompt=(InstructionPart(text=text), *parts),
-        prompt_version="v1",
+        prompt_version="v2",
         prompt_sha256="0" * 64,
         deadline_at=NOW + NS_PER_S,
         trigger="cadence",
@@ -69,9 +69,8 @@ OWN = """Judge the headlines alone.
 @pytest.mark.parametrize(
     ("name", "request_"),
     [
-        ("v1", asked(PRICE, *TEXTS)),
-        ("v1-no-text", asked(PRICE)),
-        ("v2", asked(PRICE, *TEXTS, text=instruction_of(BOOK).text)),
+        ("v2-no-text", asked(PRICE)),
+        ("v2", asked(PRICE, *TEXTS)),
         ("own", asked(PRICE, *TEXTS, text=OWN)),
     ],
 )
@@ -82,7 +81,7 @@ def test_rendered_prompts_match_the_golden_files(name: str, request_: VerdictReq
 
 def test_the_digest_depends_on_where_system_and_user_prompt_split() -> None:
     rendered = render(asked(PRICE, *TEXTS))
-    assert sent_sha256(rendered) == "5b6f888a57d8d4a1c2b0c4d967d785b273ec398c127247685018cc5a67a4a2f7"
+    assert sent_sha256(rendered) == "056af82a7f5e97c55f219bfd8671d31ce1dadcd3235e83841327d9d1db5c8a46"
     parted = rendered._replace(system=rendered.system + "x", user=rendered.user[1:])
     assert len({sent_sha256(each) for each in (rendered, parted, rendered._replace(user=""))}) == 3
 

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from quorum.connectors.models import provider_of
-from quorum.connectors.models.answers import ANSWER_SCHEMA, ANSWER_SCHEMAS, FORM, grammar_schema
+from quorum.connectors.models.answers import ANSWER_SCHEMA, FORM, grammar_schema
 from quorum.connectors.models.bedrock import tool_choice
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import CallError, parameters_sha256
-from quorum.schemas.book.book import ModelSettings, PromptVersion
+from quorum.schemas.book.book import ModelSettings
 from tests.connectors.models.asking import KEY, keys, question, settings_of
 from tests.connectors.models.faults import GOOD
 from tests.connectors.models.servers import WIRES, Request, Server, Wire, made, serving
@@ -32,7 +32,7 @@ def server() -> Iterator[Server]:
 
 def sent(wire: Wire, server: Server, **settings: Any) -> Request:
     server.plays([wire.votes(GOOD)])
-    provider_of(settings_of(wire, server, **settings), "v1", 3.0).call(render(question()), "", 3.0, 300)
+    provider_of(settings_of(wire, server, **settings), 3.0).call(render(question()), "", 3.0, 300)
     [request] = server.requests
     assert request.path == wire.path
     return request
@@ -48,7 +48,7 @@ def test_openai_requests_have_the_form_in_the_prompt_and_as_a_schema(server: Ser
         "max_tokens": 300,
         "response_format": {
             "type": "json_schema",
-            "json_schema": {"name": "vote", "strict": True, "schema": grammar_schema("v1")},
+            "json_schema": {"name": "vote", "strict": True, "schema": grammar_schema()},
         },
     }
 
@@ -124,7 +124,7 @@ def test_an_endpoint_without_a_bound_key_is_sent_no_key(
     settings = settings_of(wire, server)
     monkeypatch.setenv("QUORUM_KEYS", "")
     server.plays([wire.votes(GOOD)])
-    provider_of(settings, "v1", 3.0).call(render(question()), "", 3.0, 300)
+    provider_of(settings, 3.0).call(render(question()), "", 3.0, 300)
     assert KEY not in str(server.requests[-1].headers)
 
 
@@ -153,7 +153,7 @@ def test_an_http_400_message_is_quoted_without_the_key(server: Server) -> None:
     message = f"`temperature` is deprecated for this model; you sent {KEY}."
     server.plays([made({"error": {"message": message, "code": "unsupported_parameter"}}, 400)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
     assert refused.value.detail == (
         "the provider does not take the request (HTTP 400, unsupported_parameter):"
         " `temperature` is deprecated for this model; you sent (hidden)."
@@ -163,20 +163,20 @@ def test_an_http_400_message_is_quoted_without_the_key(server: Server) -> None:
 def test_an_http_404_message_is_quoted_in_full(server: Server) -> None:
     server.plays([made({"object": "error", "message": "none of the models is `x`", "code": 404}, 404)])
     with pytest.raises(CallError, match=r"no such model or address \(HTTP 404\): none of the models is `x`"):
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
 
 
 def test_an_exhausted_quota_is_not_retried(server: Server) -> None:
     server.plays([made({"error": {"message": "You exceeded your quota.", "code": "insufficient_quota"}}, 429)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
     assert (refused.value.outcome, refused.value.may_retry) == ("throttled", False)
 
 
 def test_a_prompt_blocked_by_a_content_filter_is_refused_at_no_cost(server: Server) -> None:
     server.plays([made({"error": {"message": "Filtered.", "code": "content_filter"}}, 400)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
     assert (refused.value.outcome, refused.value.may_retry, refused.value.prompt_tokens) == ("refused", False, 0)
 
 
@@ -185,7 +185,7 @@ def test_implausible_token_usage_counts_as_unknown(server: Server) -> None:
     for usage in usages:
         body = {"choices": [{"message": {"content": GOOD}, "finish_reason": "stop"}], "usage": usage}
         server.plays([made(body)])
-        reply = provider_of(settings_of(OPENAI, server), "v1", 3.0).call(render(question()), "", 3.0, 300)
+        reply = provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
         assert (reply.prompt_tokens, reply.reply_tokens) == (-1, -1)
 
 
@@ -204,22 +204,14 @@ def test_the_parameter_digest_covers_only_settings_that_affect_answers(server: S
         "guardrail_version": "2",
     }
 
-    def digest(version: PromptVersion = "v1", **changes: Any) -> str:
-        return parameters_sha256(settings_of(BEDROCK, server, **changes), version)
+    def digest(**changes: Any) -> str:
+        return parameters_sha256(settings_of(BEDROCK, server, **changes))
 
     assert all(digest(**{name: value}) == digest() for name, value in same.items())
-    assert len({digest(), digest("v2"), *(digest(**{name: value}) for name, value in other.items())}) == 7
+    assert len({digest(), *(digest(**{name: value}) for name, value in other.items())}) == 6
     assert digest(temperature=0.0) != digest()
 
 
-def test_the_v1_parameter_digest_stays_the_same_so_recorded_answers_are_found() -> None:
+def test_the_parameter_digest_stays_the_same_so_recorded_answers_are_found() -> None:
     settings = ModelSettings(kind="anthropic", model_id="claude-3-test")
-    assert parameters_sha256(settings, "v1") == "ef90c7995ecb3322bc43c7a85d46ab228f0c1dce7e1f09c2be98d074befe9d80"
-
-
-def test_each_prompt_version_sends_its_own_schema(server: Server) -> None:
-    server.plays([ANTHROPIC.votes(GOOD)])
-    provider_of(settings_of(ANTHROPIC, server), "v2", 3.0).call(render(question()), "", 3.0, 300)
-    [request] = server.requests
-    assert request.body["tools"][0]["input_schema"] == ANSWER_SCHEMAS["v2"]
-    assert "no position" not in str(request.body["tools"])
+    assert parameters_sha256(settings) == "ef90c7995ecb3322bc43c7a85d46ab228f0c1dce7e1f09c2be98d074befe9d80"

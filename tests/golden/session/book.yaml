@@ -13,8 +13,6 @@ models:
 analysts: {models: [vader, textblob, trend]}
 consensus: {agree: 2, fallback: trend}
 strategy: {mode: advisory, override_confidence: 0.3, stop_atr: 1.5, target_atr: 2.0}
-risk: {order_pct: 40.0, max_order_notional: 9000.0, confidence_threshold: null, log_checks: false}
-breakers: {max_drawdown_pct: 4.0, max_daily_loss_pct: 1.0, max_losing_streak: 3, flash_move_pct: 1.5, cooldown_min: 10,
-  check_fills: false}
+risk: {order_pct: 40.0, max_order_notional: 9000.0}
+breakers: {max_drawdown_pct: 4.0, max_daily_loss_pct: 1.0, max_losing_streak: 3, flash_move_pct: 1.5, cooldown_min: 10}
 venue: {latency_ms: 150}
-outcomes: {detailed: false}

@@ -21,10 +21,10 @@ from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.storage.archive.sources import Input
 from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS
 
-MADE = (SUMMARY, "trades.csv", "equity.parquet", "prices.parquet")
+MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
-OPTIONAL = (TRIPS, REPORT)
-"""Files that are checked if they exist: earlier versions wrote no round trips, and the report can be turned off."""
+OPTIONAL = (REPORT,)
+"""Files that are checked if they exist: the report can be turned off."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
 
 

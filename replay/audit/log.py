@@ -36,10 +36,6 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     """Statements of the run that the audit cannot verify."""
 
 
-LATER = frozenset({"books"})
-"""Topics for which older logs have no file, because they have no such events."""
-
-
 class _Numbered(msgspec.Struct):
     seq: int = 0
 
@@ -59,7 +55,7 @@ class CheckedLog:
         self._root, self._may_end_early = root, may_end_early
         if not (root / SUMS).is_file():
             raise ArchiveError(f"{root / SUMS}: missing, so the log was never closed; replay the book again")
-        self._topics = [topic for topic in FileLog.topics if topic not in LATER or (root / f"{topic}.jsonl").exists()]
+        self._topics = FileLog.topics
         for topic in self._topics:
             if not (root / f"{topic}.jsonl").is_file():
                 raise ArchiveError(

@@ -112,7 +112,7 @@ def test_rejects_changed_text_under_an_old_version_and_shows_the_new_digest(tmp_
         ("prompts/mine.md", "---\nname: [\n---\nVote.", "front matter: not YAML"),
         ("prompts/mine.md", FRONT.replace("mine", "My Own") + TEXT, "at `name`"),
         ("prompts/mine.md", FRONT.replace(": 2", ": two") + TEXT, "Expected `int`, got `str`, at `version`"),
-        ("prompts/mine.md", FRONT.replace(": 2", ": 0") + TEXT, "at `version`"),
+        ("prompts/mine.md", FRONT.replace(": 2", ": 0") + TEXT, "at `analysts.prompt.version`"),
         ("prompts/mine.md", FRONT.replace("[price, texts]", "[prices]") + TEXT, "Invalid enum value 'prices', at `sh"),
         ("prompts/mine.md", FRONT.replace("sha256: ", "digest: ") + TEXT, "unknown field `digest`"),
         ("prompts/mine.md", FRONT.replace("shows: [price, texts]\n", "") + TEXT, "required field `shows`"),

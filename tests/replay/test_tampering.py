@@ -198,10 +198,11 @@ def test_audit_detects_a_change_to_any_table_column(run: Path) -> None:
     assert passed(run, changed_tables(run)) == []
 
 
-def test_audit_accepts_a_run_from_before_round_trips_were_written(run: Path, tmp_path: Path) -> None:
-    older = shutil.copytree(run, tmp_path / "older", ignore=shutil.ignore_patterns("round_trips.csv"))
+def test_audit_rejects_a_run_without_its_round_trips(run: Path, tmp_path: Path) -> None:
+    pruned = shutil.copytree(run, tmp_path / "pruned", ignore=shutil.ignore_patterns("round_trips.csv"))
     assert "round_trips.csv" in " ".join(audit(run).proven)
-    assert "round_trips.csv" not in " ".join(audit(older).proven)
+    with pytest.raises(DivergedError, match=r"round_trips\.csv"):
+        audit(pruned)
 
 
 def changed_tables(run: Path) -> Iterator[Forgery]:

@@ -26,7 +26,7 @@ from quorum.storage.archive.sources import open_archive
 MODELS = ("vader", "textblob", "trend")
 BOOKS: dict[str, Book] = {
     "usual": ema_book(400, 1000),
-    "loud": ema_book(20, 50),
+    "busy": ema_book(20, 50),
     "guarded": ema_book(400, 1000, guarded=True),
     "guarded, with models": ema_book(400, 1000, MODELS, guarded=True),
 }

@@ -50,7 +50,7 @@ class Setting(NamedTuple):
     slow: int
 
 
-SETTINGS = (Setting("usual", 400, 1000), Setting("loud", 20, 50))
+SETTINGS = (Setting("usual", 400, 1000), Setting("busy", 20, 50))
 
 
 class Engine(NamedTuple):

@@ -19,7 +19,7 @@ BARS = 3_000
 def test_the_timed_audit_compares_every_log_line(tmp_path: Path) -> None:
     market = tmp_path / "market.parquet"
     write_market(market, BARS, seed=1)
-    archive, book = archived(market), BOOKS["loud"]
+    archive, book = archived(market), BOOKS["busy"]
     lines = replayed(book, open_archive(archive, book).frames(), tmp_path / "run", RecordedVerdicts()).log_events
     audited, lap = fastest(tmp_path / "run", archive, repeat=2)
     assert lap.cpu_s > 0

@@ -42,11 +42,11 @@ def report(*, bars: int = 1_000, speed: int = 100, orders: int = 7, equity: floa
 
 
 def run(engine: str, found: Report, *, own_trades: bool = False) -> Run:
-    return Run(engine, "loud", found, own_trades)
+    return Run(engine, "busy", found, own_trades)
 
 
 def promises_of(runs: list[Run]) -> list[str]:
-    return broken_promises(runs, {"loud": 10 / replay.KEPT})
+    return broken_promises(runs, {"busy": 10 / replay.KEPT})
 
 
 LOOP = run(PLAIN_LOOP.name, report())
@@ -69,7 +69,7 @@ def test_correct_runs_break_no_promise() -> None:
 @pytest.mark.parametrize(("wrong", "expected"), [({"orders": 8}, "with 8 orders"), ({"equity": 99.52}, "99.52")])
 def test_reports_trades_that_differ_from_the_plain_loop(engine: str, wrong: dict[str, int], expected: str) -> None:
     (sentence,) = promises_of([LOOP, run(engine, report(**wrong))])
-    assert sentence.startswith(f"{engine} ended 1,000 bars (loud) ")
+    assert sentence.startswith(f"{engine} ended 1,000 bars (busy) ")
     assert expected in sentence
 
 
@@ -89,20 +89,20 @@ def test_runs_with_models_may_trade_differently() -> None:
 
 def test_reports_a_speed_ratio_below_the_promise() -> None:
     (sentence,) = promises_of([LOOP, PEER, run(QUORUM.name, report(speed=99))])
-    assert "9.9 times as fast as NautilusTrader over 1,000 bars (loud)" in sentence
+    assert "9.9 times as fast as NautilusTrader over 1,000 bars (busy)" in sentence
 
 
 def test_reports_memory_that_grows_with_the_number_of_bars() -> None:
     runs = [run(QUORUM.name, report(peak=300)), run(QUORUM.name, report(bars=10_000, peak=376))]
     (sentence,) = promises_of(runs)
-    assert "376 MB over 10,000 bars (loud)" in sentence
+    assert "376 MB over 10,000 bars (busy)" in sentence
     assert "300 MB" in sentence
 
 
 def test_reports_logs_that_differ_between_runs() -> None:
     other = msgspec.structs.replace(report(), log_sha256="b" * 64)
     (sentence,) = promises_of([run(QUORUM.name, report()), run(QUORUM.name, other)])
-    assert sentence == "Quorum produced different logs in two runs over 1,000 bars (loud)."
+    assert sentence == "Quorum produced different logs in two runs over 1,000 bars (busy)."
 
 
 def test_without_peers_the_benchmark_still_checks_trades(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
@@ -110,9 +110,9 @@ def test_without_peers_the_benchmark_still_checks_trades(tmp_path: Path, capfd: 
     out, err = capfd.readouterr()
     results = msgspec.json.decode((tmp_path / "results.json").read_bytes())
     rows = {(row["engine"], row["setting"]): (row["orders"], row["final_equity"]) for row in results["rows"]}
-    for setting in ("usual", "loud"):
+    for setting in ("usual", "busy"):
         assert rows[QUORUM.name, setting] == rows[PLAIN_LOOP.name, setting]
-    assert rows[QUORUM.name, "loud"][0] > rows[QUORUM.name, "usual"][0] > 0
+    assert rows[QUORUM.name, "busy"][0] > rows[QUORUM.name, "usual"][0] > 0
     assert "2,000" in out
     for name in replay.PEERS:
         assert f"{name} is missing" in err
@@ -126,7 +126,7 @@ def test_wrong_orders_exit_1(
     planted(monkeypatch, report(bars=2_000))
     assert main([*SMALL, str(tmp_path)]) == 1
     err = capfd.readouterr().err
-    assert "Quorum ended 2,000 bars (loud) with 7 orders" in err
+    assert "Quorum ended 2,000 bars (busy) with 7 orders" in err
 
 
 def test_a_failing_engine_exits_1_and_shows_its_error(
@@ -135,7 +135,7 @@ def test_a_failing_engine_exits_1_and_shows_its_error(
     planted(monkeypatch, report(), "sys.exit('out of luck')")
     assert main([*SMALL, str(tmp_path)]) == 1
     out, err = capfd.readouterr()
-    assert "Quorum failed with status 1 (loud): out of luck" in err
+    assert "Quorum failed with status 1 (busy): out of luck" in err
     assert PLAIN_LOOP.name in out
 
 

@@ -80,7 +80,7 @@ def test_every_span_is_quiet_without_orders() -> None:
     assert exchange.next_touch(frame, 1, 2) == 2
 
 
-def test_rows_are_quiet_until_a_resting_order_can_fill() -> None:
+def test_rows_are_skipped_until_a_resting_order_can_fill() -> None:
     """If a passive order woke the host at each row, replays of quotes would be slow."""
     exchange = SimulatedExchange(book_of())
     quotes = [quote(1 + i, 99 + i % 2 / 2, 101) for i in range(50)]

@@ -24,12 +24,10 @@ import quorum
 from quorum.agents.frame import BAR, Frame
 from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import offline_voters
-from quorum.replay.archive.sources import archived_inputs, open_archive
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.log import FileLog
 from quorum.replay.synthetic import walk
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import AnalystSettings, Book
@@ -38,6 +36,13 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.strategies.runtime import REPLAY
+
+try:
+    from quorum.storage.archive.sources import archived_inputs, open_archive
+    from quorum.storage.log import FileLog
+except ModuleNotFoundError:  # a commit from before storage/
+    _sources, _log = map(import_module, ("quorum.replay.archive.sources", "quorum.replay.log"))
+    globals().update(archived_inputs=_sources.archived_inputs, open_archive=_sources.open_archive, FileLog=_log.FileLog)
 
 ARCHIVE = Path(__file__).parents[1] / "examples" / "archive"
 BARS, WARM_UP_BARS, REPEATS = 30_000, 60, 3

@@ -5,13 +5,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, date, datetime
+from datetime import date
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from quorum.cli.options import refuse_options
+from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import StoreError
 
 if TYPE_CHECKING:
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from quorum.connectors.lake.verify import Report
 
 CHECK_FAILED = 1
-INTERRUPTED = 130
 PIPED_WIDTH = 160
 """Width of a table that is not printed to a terminal, in characters."""
 NOT_SHOWN = (
@@ -346,7 +346,9 @@ def _row(topic: str, chains: Sequence[Partition]) -> Iterator[str]:
 
 
 def _shown(ns: int) -> str:
-    return datetime.fromtimestamp(ns // 1_000_000_000, UTC).strftime("%Y-%m-%d %H:%M:%S") if ns else "-"
+    from quorum.formats import moment
+
+    return moment(ns) if ns else "-"
 
 
 @contextmanager

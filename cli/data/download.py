@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
     from quorum.connectors.backfill.state import BackfillRequest
     from quorum.connectors.store.protocol import Store
 
-INTERRUPTED = 130
 SETTLED_MIN = 1
 """Minimum age of the data to fetch, in minutes; exchanges may still revise newer data."""
 

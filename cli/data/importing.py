@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from quorum.connectors.importers.settings import Settings
     from quorum.console import Console
 
-INTERRUPTED = 130
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
 MAX_NAMED = 5

@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import QueryError
 
 if TYPE_CHECKING:
     from quorum.connectors.query.database import Database
-
-INTERRUPTED = 130
 
 
 def sql(

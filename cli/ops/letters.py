@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -77,11 +76,10 @@ def _show(position: str) -> None:
 
 def line_of(letter: RecordRefused) -> str:
     """Return one line with the time, position and reason of a refusal."""
-    from quorum.schemas.base import NS_PER_S
+    from quorum.formats import moment
     from quorum.streams.monitoring.logs import printable
 
-    at = datetime.fromtimestamp(letter.observed_at // NS_PER_S, UTC).strftime("%Y-%m-%d %H:%M:%S")
-    return f"{at}  {printable(letter.position)}  {printable(letter.reason)}"
+    return f"{moment(letter.observed_at)}  {printable(letter.position)}  {printable(letter.reason)}"
 
 
 def escaped(payload: bytes) -> str:

@@ -13,10 +13,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.replay.cassette import files
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.storage import cassette as files
 from quorum.storage.cassette import CassetteWriter, RunMark, is_cassette, read_cassette, read_entries
 from tests.connectors.models.test_budget import ended, started
 from tests.replay.test_gateway import request, verdict

@@ -18,7 +18,7 @@ from quorum.api.predictions.symbols import Subject
 from quorum.api.sources import Source
 from quorum.connectors.voters import Opinion, offline_voters
 from quorum.reports.measures.trades import iso
-from quorum.reports.timeline.state import BookState, Status
+from quorum.reports.state import BookState, Status
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book

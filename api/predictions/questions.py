@@ -11,7 +11,7 @@ import msgspec
 
 from quorum.api.predictions.cache import Derived
 from quorum.connectors.voters import Opinion
-from quorum.reports.timeline.state import QuestionEnd
+from quorum.reports.state import QuestionEnd
 from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured

@@ -13,7 +13,7 @@ from quorum.api.sources import Source, Sources
 from quorum.api.wire import Json, Served, returns
 from quorum.connectors.files.plain import check_plain
 from quorum.reports.pages.results import Ended
-from quorum.reports.timeline.state import BookState
+from quorum.reports.state import BookState
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.rundir import SUMMARY

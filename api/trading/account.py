@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from quorum.agents.rules.money import ZERO, exact, to_cent
 from quorum.api.trading.orders import order_of, venue_order
 from quorum.api.trading.views import Account, Order, Position, Quote, Ticker
-from quorum.reports.timeline.state import BookState, InstrumentState
+from quorum.reports.state import BookState, InstrumentState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Instrument

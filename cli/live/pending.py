@@ -153,12 +153,12 @@ def _run_history(folder: Path, *, is_required: bool) -> History | None:
 def _undecided_texts(folder: Path) -> list[NewsFlagged]:
     """Return the texts of a run that nobody decided. Raises ArchiveError if the folder contains no run."""
     from quorum.storage.rundir import RunDir
-    from quorum.streams.ops.overview import Overview
+    from quorum.reports.projection import Projection
 
-    overview = Overview()
+    projection = Projection()
     for event in RunDir(folder).events("signals", NewsFlagged, NewsVetted, NewsDiscarded):
-        overview.apply(event)
-    return [text for view in overview.books.values() for text in view.flagged.values()]
+        projection.apply(event)
+    return list(projection.flagged.values())
 
 
 # Listing

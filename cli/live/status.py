@@ -61,10 +61,10 @@ def document(overview: Overview, now: int, *, retired: bool = False) -> dict[str
 def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
     import msgspec
 
-    from quorum.cli.live.status_table import reason_of
+    from quorum.cli.live.status_table import breakers_of, reason_of
     from quorum.schemas.base import NS_PER_S
 
-    today = view.profit_today(now)
+    today, projection, breakers = view.profit_today(now), view.projection, breakers_of(view)
     return {
         "book": view.book,
         "state": view.state(now),
@@ -79,14 +79,14 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "lag": view.lag,
         "entry_at": view.entry_at or None,
         "age_s": round((now - view.entry_at) / NS_PER_S, 3) if view.entry_at else None,
-        "equity": None if view.equity is None else str(view.equity),
-        "equity_at": view.equity_at or None,
+        "equity": str(projection.mark.equity) if projection.mark else None,
+        "equity_at": projection.mark.at if projection.mark else None,
         "pnl_today": None if today is None else str(today),
-        "cash": None if view.cash is None else str(view.cash),
-        "positions": {name: str(quantity) for name, quantity in sorted(view.positions.items())},
-        "breakers": dict(sorted(view.breakers.items())),
-        "breaker_actions": dict(sorted(view.breaker_actions.items())),
-        "orders": msgspec.to_builtins(list(view.orders.values())),
+        "cash": None if projection.cash is None else str(projection.cash),
+        "positions": {name: str(held.quantity) for name, held in sorted(projection.positions.items())},
+        "breakers": {name: trip.until for name, trip in breakers.items()},
+        "breaker_actions": {name: trip.action for name, trip in breakers.items()},
+        "orders": msgspec.to_builtins([each.order for each in projection.orders.values()]),
         "confirmations": msgspec.to_builtins(view.waiting(now)),
         "alert": msgspec.to_builtins(view.current_alert),
         "partial": overview.partial_of(view.book),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from decimal import Decimal
 
 from rich.console import Group, RenderableType
 from rich.table import Table
@@ -13,6 +12,7 @@ from rich.text import Text
 from quorum.cli.cluster import money
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.streams.monitoring.logs import printable
 from quorum.streams.ops.bookview import OLD_NS, BookView
@@ -36,7 +36,7 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
     if not views:
         return Text("No book is running. Start one with `quorum live`, or check QUORUM_KAFKA_NAMESPACE.")
     table = Table(title=f"{_time(now)} UTC", title_justify="left", box=None, padding=(0, 1, 0, 0), pad_edge=False)
-    instruments = [len(printable(name)) for view in views for name in view.positions]
+    instruments = [len(printable(name)) for view in views for name in view.projection.positions]
     widths = {"book": BOOK_WIDTH, "positions": max(instruments, default=0)}
     for column in COLUMNS:
         # Wrap instead of truncating: a truncated number would look like a different one.
@@ -55,16 +55,16 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
 
 
 def _row(view: BookView, now: int) -> list[Text]:
-    state, today = view.state(now), view.profit_today(now)
+    state, today, projection = view.state(now), view.profit_today(now), view.projection
     is_off = not -MAX_CLOCK_SKEW_NS <= now - view.entry_at <= OLD_NS
     return [
         Text(printable(view.book), style="bold"),
         Text(state, style={"running": "green", "retired": ""}.get(state, "bold red")),
         Text(_age(now - view.entry_at) if view.entry_at else "-", style="red" if is_off else ""),
-        Text(_money(view.equity)),
+        Text(f"{projection.mark.equity:,.2f}" if projection.mark else "-"),
         Text("-" if today is None else f"{today:+,.2f}", style="red" if today and today < 0 else ""),
-        Text("\n".join(f"{quantity:f} {printable(name)}" for name, quantity in sorted(view.positions.items()))),
-        Text(f"{len(view.orders)}"),
+        Text("\n".join(f"{e.quantity:f} {printable(name)}" for name, e in sorted(projection.positions.items()))),
+        Text(f"{len(projection.orders)}"),
     ]
 
 
@@ -72,8 +72,8 @@ def _marks(views: Sequence[BookView]) -> Iterator[Text]:
     """Yield a line with the time of equity and PnL, which are sampled, by default once an hour."""
     names: dict[str, list[str]] = {}
     for view in views:
-        if view.equity_at:
-            names.setdefault(_time(view.equity_at)[:-3], []).append(printable(view.book))
+        if mark := view.projection.mark:
+            names.setdefault(_time(mark.at)[:-3], []).append(printable(view.book))
     if len(names) == 1:
         yield Text(f"equity and PnL: as of {next(iter(names))}")
     elif names:
@@ -92,12 +92,13 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
         yield Text(f"{name} is ahead of this machine's clock; check this clock and the sequencer's", style="bold red")
     if view.bars_needed:
         yield Text(f"{name} needs {view.bars_needed:,} more bars before it trades, until about {_time(view.warm_at)}")
-    if "rule" in view.breakers:
+    breakers = breakers_of(view)
+    if "rule" in breakers:
         advice = f"apply a corrected file, then `quorum control resume {name}`"
         yield Text(f"{name}: its rule has failed, and may not close positions; {advice}", style="bold red")
-    for breaker, until in sorted(view.breakers.items()):
-        effect, style = _EFFECTS[view.breaker_actions.get(breaker, "stop")]
-        yield Text(f"{name} {effect}: {_breaker(breaker, until)}", style=style)
+    for breaker, trip in breakers.items():
+        effect, style = _EFFECTS[trip.action]
+        yield Text(f"{name} {effect}: {_breaker(breaker, trip.until)}", style=style)
     if waiting := len(view.waiting(now)):
         yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control pending {name}`)", style="yellow")
     if alert := view.current_alert:
@@ -158,5 +159,7 @@ def _age(ns: int) -> str:
     return f"{span} ahead" if ns < 0 else span
 
 
-def _money(value: Decimal | None) -> str:
-    return "-" if value is None else f"{value:,.2f}"
+def breakers_of(view: BookView) -> dict[str, BreakerTripped]:
+    """Return a book's open breakers, sorted and named as `drawdown` or `flash_move INSTRUMENT`."""
+    trips = sorted(view.projection.breakers.items())
+    return {name if key == view.book else f"{name} {key}": trip for (name, key), trip in trips}

@@ -17,6 +17,7 @@ from quorum.agents.rules.sizing import When, proposed_again
 from quorum.reports.measures.derivatives import DerivativesWatch
 from quorum.reports.measures.markets.holdings import Holdings
 from quorum.reports.measures.trades import iso
+from quorum.reports.projection import Projection
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.accounting import PositionChanged
@@ -38,6 +39,7 @@ IDLE_SHARE = 0.1
 """Share of a run, at its end, that refusals must last for the book to count as stopped by them."""
 REASONS_NAMED = 3
 """Maximum number of refusal reasons in a sentence, most frequent first."""
+_HALTS = BreakerTripped, BreakerReset, BookPaused, KillSwitchPulled, BookResumed
 
 
 class Stop(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,23 +78,17 @@ class TradingWatch:
         """The order that filled last, by instrument."""
         self._refused_from = 0
         self._last_fill = self._longest_pause = 0
-        self._open: set[str] = set()
-        self._halts: dict[str, _Halt] = {}
-        """Halts that forbid new risk until an operator lifts them."""
+        self._projection = Projection()
         self.derivatives = DerivativesWatch()
         self._handlers: dict[type[Event], Callable[[Any], None]] = {
             PositionChanged: self._on_position_changed,
             TradeApproved: self._on_trade_approved,
             TradeRejected: self._on_trade_rejected,
-            BreakerTripped: self._on_breaker_tripped,
-            BreakerReset: self._on_breaker_reset,
             OrderCanceled: self._on_order_canceled,
             OrderExpired: self._on_order_expired,
             PositionWanted: self._on_position_wanted,
             AlertRaised: self._on_alert_raised,
-            BookPaused: self._on_book_paused,
-            KillSwitchPulled: self._on_kill_switch_pulled,
-            BookResumed: self._on_book_resumed,
+            **dict.fromkeys(_HALTS, self._projection.apply),
         }
 
     @classmethod
@@ -119,16 +115,13 @@ class TradingWatch:
 
     def _on_position_changed(self, event: PositionChanged) -> None:
         self.derivatives.apply(event)
-        if event.reason == "funding":
-            return
-        self.holdings[event.instrument].book(event)
-        at = event.observed_at
-        if not self._open and self._last_fill:
-            self._longest_pause = max(self._longest_pause, at - self._last_fill)
-        self._last_fill, self._filling[event.instrument] = at, event.order
-        self._open.add(event.instrument)
-        if not event.quantity:
-            self._open.remove(event.instrument)
+        if event.reason != "funding":
+            self.holdings[event.instrument].book(event)
+            at = event.observed_at
+            if not self._projection.positions and self._last_fill:
+                self._longest_pause = max(self._longest_pause, at - self._last_fill)
+            self._last_fill, self._filling[event.instrument] = at, event.order
+        self._projection.apply(event)
 
     def _on_order_expired(self, event: OrderExpired) -> None:
         self.holdings[event.key].expired_at.append(event.observed_at)
@@ -160,40 +153,33 @@ class TradingWatch:
         self.refused[event.reason, event.limit] += 1
         self.holdings[event.instrument].refused[f"{event.reason} {event.limit}".strip()] += 1
 
-    def _on_breaker_tripped(self, event: BreakerTripped) -> None:
-        row = BREAKERS.get(event.rule)
-        if not event.until and event.action in HALTING and (row is None or row.scope == "book"):
-            unit = row.unit if row else ""
-            rule, limit = event.rule.replace("_", " "), f"{event.limit:g}{unit}"
-            why = (
-                f"the {rule} breaker tripped at {event.value:.2f}{unit} (limit {limit}),"
-                " and only an operator can reset it"
-            )
-            if any(each.id == event.cause for each in self.derivatives.forced):
-                why = "the venue closed a position by force, and only an operator can resume the book"
-            elif event.rule == "invariant":
-                why = (
-                    "a position broke an invariant (alerts.jsonl says which), and only an operator can resume the book"
-                )
-            elif event.rule == "rule":
-                why = "its rule failed (alerts.jsonl says why), and only an operator can resume the book"
-            elif event.reason:
-                why = f"risk.code halted it ({event.reason}), and only an operator can resume the book"
-            self._halts[event.rule] = _Halt(event.observed_at, why)
+    def _halts(self) -> Iterator[_Halt]:
+        """Yield the halts that forbid new risk until an operator lifts them."""
+        for trip in self._projection.breakers.values():
+            is_for_book = trip.rule not in BREAKERS or BREAKERS[trip.rule].scope == "book"
+            if not trip.until and trip.action in HALTING and is_for_book:
+                yield _Halt(trip.observed_at, self._why_tripped(trip))
+        for command in self._projection.halts.values():
+            by = f"{command.operator} ({command.reason})" if command.reason else command.operator
+            if isinstance(command, BookPaused):
+                yield _Halt(command.observed_at, f"{by} paused it, and nobody resumed it")
+            else:
+                yield _Halt(command.observed_at, f"{by} pulled the kill switch, and nobody resumed the book")
 
-    def _on_breaker_reset(self, event: BreakerReset) -> None:
-        self._halts.pop(event.rule, None)
-
-    def _on_book_paused(self, event: BookPaused) -> None:
-        self._halts.setdefault("paused", _Halt(event.observed_at, f"{_by(event)} paused it, and nobody resumed it"))
-
-    def _on_kill_switch_pulled(self, event: KillSwitchPulled) -> None:
-        why = f"{_by(event)} pulled the kill switch, and nobody resumed the book"
-        self._halts.setdefault("killed", _Halt(event.observed_at, why))
-
-    def _on_book_resumed(self, event: BookResumed) -> None:
-        self._halts.pop("paused", None)
-        self._halts.pop("killed", None)
+    def _why_tripped(self, trip: BreakerTripped) -> str:
+        if any(each.id == trip.cause for each in self.derivatives.forced):
+            why = "the venue closed a position by force"
+        elif trip.rule == "invariant":
+            why = "a position broke an invariant (alerts.jsonl says which)"
+        elif trip.rule == "rule":
+            why = "its rule failed (alerts.jsonl says why)"
+        elif trip.reason:
+            why = f"risk.code halted it ({trip.reason})"
+        else:
+            unit = BREAKERS[trip.rule].unit if trip.rule in BREAKERS else ""
+            measured = f"{trip.value:.2f}{unit} (limit {trip.limit:g}{unit})"
+            return f"the {trip.rule.replace('_', ' ')} breaker tripped at {measured}, and only an operator can reset it"
+        return f"{why}, and only an operator can resume the book"
 
     @property
     def has_traded(self) -> bool:
@@ -203,14 +189,14 @@ class TradingWatch:
     @property
     def why_halted(self) -> str:
         """Why the book opens nothing until an operator acts; empty if it is not halted."""
-        return min(self._halts.values()).why if self._halts else ""
+        return min(self._halts(), default=_Halt(0, "")).why
 
     def stopped_at(self, start: int, end: int) -> int | None:
         """Return when a stopped book became flat, `end` if it never did, or None if it could trade on."""
         halt = self._halt(start, end)
         if halt is None:
             return None
-        return end if self._open else min(end, max(halt.at, self._last_fill))
+        return end if self._projection.positions else min(end, max(halt.at, self._last_fill))
 
     def stop(self, start: int, end: int) -> Stop | None:
         """Return what stopped the book before `end`, or None if it could trade to the end or never traded."""
@@ -223,10 +209,14 @@ class TradingWatch:
         """Return what kept the book from opening positions up to `end`; None if nothing did, or if it never traded."""
         if not self.has_traded:
             return None
-        if self._halts:
-            return min(self._halts.values())
+        if halt := min(self._halts(), default=None):
+            return halt
         pause = end - self._last_fill
-        if self._open or not self.refused or pause <= max(self._longest_pause, IDLE_SHARE * (end - start)):
+        if (
+            self._projection.positions
+            or not self.refused
+            or pause <= max(self._longest_pause, IDLE_SHARE * (end - start))
+        ):
             return None
         return _Halt(self._refused_from, f"since then {self.refusals()}")
 
@@ -239,7 +229,3 @@ class TradingWatch:
         reasons = ", ".join(f"{count:,} {f'{reason} {limit}'.strip()}" for (reason, limit), count in most)
         more = ", and others" if len(self.refused) > REASONS_NAMED else ""
         return f"{self.refused.total():,} entries were refused and none approved ({reasons}{more})"
-
-
-def _by(event: BookPaused | KillSwitchPulled) -> str:
-    return f"{event.operator} ({event.reason})" if event.reason else event.operator

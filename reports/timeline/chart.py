@@ -8,9 +8,9 @@ from decimal import Decimal
 import msgspec
 import numpy as np
 
+from quorum.reports.resting import level_of
 from quorum.reports.timeline.describe import describe
 from quorum.reports.timeline.market import Candles
-from quorum.reports.timeline.resting import level_of
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import EquityMarked

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.reports.timeline.describe import describe, describe_neighbour
-from quorum.reports.timeline.projection import decoded_book
 from quorum.reports.timeline.timeline import Timeline
+from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.breakers import BREAKERS

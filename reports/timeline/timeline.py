@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from quorum.agents.frame import Frame, Ints
+from quorum.reports.state import BookState
 from quorum.reports.timeline.market import Market
-from quorum.reports.timeline.projection import Projection, decoded_book
-from quorum.reports.timeline.state import BookState
+from quorum.reports.timeline.valuation import Valuation, decoded_book
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked, Command
@@ -80,8 +80,8 @@ class Timeline:
         self._answers: dict[str, list[OrderAnswer]] = {}
         self._refused: set[str] = set()
         self._clock_seqs, self._clock_times = array("q"), array("q")
-        self._checkpoints = [(0, Projection(book, self.market))]
-        self._heads: deque[tuple[int, Projection]] = deque(maxlen=RECENT_HEADS)
+        self._checkpoints = [(0, Valuation(book, self.market))]
+        self._heads: deque[tuple[int, Valuation]] = deque(maxlen=RECENT_HEADS)
         """Checkpoints at the latest values of `last_seq`, which every open page of a live book asks for."""
 
     def add(self, events: Iterable[Event]) -> None:
@@ -230,22 +230,22 @@ class Timeline:
         """Return the book's settings after a journal entry."""
         return self._project(seq).book
 
-    def _project(self, seq: int) -> Projection:
+    def _project(self, seq: int) -> Valuation:
         """Apply the events up to a journal entry to the nearest checkpoint, and leave new checkpoints on the way."""
         nearest = max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)
         done, checkpoint = self._checkpoints[nearest]
         head = next((each for each in reversed(self._heads) if done < each[0] <= seq), (done, checkpoint))
         applied = len(self.between(done + 1, head[0], Event))
-        done, projection = head[0], head[1].copy()
+        done, valuation = head[0], head[1].copy()
         for event in self.between(done + 1, seq, Event):
             if applied >= CHECKPOINT_EVENTS and event.seq > done > self._checkpoints[-1][0]:
-                projection.track_peak(done)
-                self._checkpoints.append((done, projection.copy()))
+                valuation.track_peak(done)
+                self._checkpoints.append((done, valuation.copy()))
                 applied = 0
             if not self.is_refused(event):
-                projection.apply(event)
+                valuation.apply(event)
             done, applied = event.seq, applied + 1
         if seq == self.last_seq > (self._heads or self._checkpoints)[-1][0]:
-            projection.track_peak(seq)
-            self._heads.append((seq, projection.copy()))
-        return projection
+            valuation.track_peak(seq)
+            self._heads.append((seq, valuation.copy()))
+        return valuation

@@ -11,9 +11,9 @@ from quorum.agents.calendar import Calendar
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.agents.strategy import RETRY_S
 from quorum.formats import moment, span
+from quorum.reports.state import BookState, InstrumentState
 from quorum.reports.timeline.describe import describe
 from quorum.reports.timeline.misses import Miss, misses, setting_of
-from quorum.reports.timeline.state import BookState, InstrumentState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument

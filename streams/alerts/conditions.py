@@ -11,6 +11,7 @@ import msgspec
 
 from quorum.agents.calendar import calendars
 from quorum.connectors.alerts.routes import Routes
+from quorum.reports.projection import Mark
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
@@ -48,12 +49,6 @@ class _Entry(msgspec.Struct, gc=False):
     occurred_at: int
 
 
-class _Mark(NamedTuple):
-    at: int
-    equity: Decimal
-    profit: Decimal
-
-
 _entries = msgspec.json.Decoder(_Entry).decode_lines
 
 
@@ -64,7 +59,7 @@ class Conditions:
         self._loss_pct, self._overview = loss_pct, Overview()
         self._priced_at: dict[tuple[str, str], int] = {}
         self._expected_since: dict[tuple[str, str], int] = {}
-        self._marks: dict[str, deque[_Mark]] = defaultdict(deque)
+        self._marks: dict[str, deque[Mark]] = defaultdict(deque)
 
     def on_journal(self, frame: bytes, written_at: int) -> None:
         """Note the prices in a journal record, and that its sequencer was alive at `written_at`."""
@@ -82,9 +77,7 @@ class Conditions:
         elif isinstance(event, EquityMarked):
             marks = self._marks[event.book]
             if not marks or event.observed_at > marks[-1].at:
-                marks.append(
-                    _Mark(event.observed_at, event.equity, event.realised_pnl + event.unrealised_pnl - event.fees)
-                )
+                marks.append(Mark.of(event))
             while marks[0].at < marks[-1].at - LOSS_WINDOW_NS:
                 marks.popleft()
 
@@ -111,7 +104,7 @@ class Conditions:
             return
         last = marks[-1]
         if view.begun_at >= last.at - LOSS_WINDOW_NS:
-            marks.append(_Mark(view.begun_at, book.cash, Decimal(0)))
+            marks.append(Mark(view.begun_at, book.cash, Decimal(0)))
         lost_pct = max(
             (100 * (each.profit - last.profit) / each.equity for each in marks if each.equity > 0), default=0
         )

@@ -132,7 +132,8 @@ class Links:
         for event in chain.from_iterable(reversed(blocks)):
             overview.apply(event)
         view = overview.books.get(grant.book)
-        return view.confirmations.get(grant.confirmation) if view else None
+        waiting = view.projection.confirmations.values() if view else ()
+        return next((each for each in waiting if each.id == grant.confirmation), None)
 
     def _show(self, grant: Grant) -> web.Response:
         asked = self._waiting(grant)

@@ -1,4 +1,4 @@
-"""The current state of one book: its status in one word, its equity, and what waits for a person."""
+"""A live book: its projection, and what its log cannot say, such as whether its workers run."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.rules.money import ZERO, plain, subtract
+from quorum.reports.projection import Projection
+from quorum.reports.state import Status
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
-from quorum.schemas.events.decisions import HALTING, BreakerAction, ConfirmationRequested, NewsFlagged
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 
@@ -23,18 +23,11 @@ OLD_NS = 10 * NS_PER_S
 
 Clock entries come every second, so such a book has no worker, or its desk is behind.
 """
-AT_MIDNIGHT_NS = NS_PER_MIN
-"""Time after midnight, in ns, during which a mark still counts for the day before.
-
-The mark that is due at midnight is made with the first clock entry after it.
-"""
 ANSWERED_NS = NS_PER_MIN
 """A desk that has come this far beyond a command, in ns, has processed it."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
-State = Literal[
-    "running", "halted", "paused", "closing", "killed", "behind", "no worker", "no venue", "stopped", "retired"
-]
+State = Literal[Status, "behind", "no worker", "no venue"]
 
 
 class _Instrument(msgspec.Struct):
@@ -54,16 +47,15 @@ class BookView(msgspec.Struct, kw_only=True):
     """A book as the topics show it. `None` means that no record read so far contains the value."""
 
     book: str
+    projection: Projection = msgspec.field(default_factory=Projection)
+    """Without commands, which count only once the desk has processed them. Filled quantities may be incomplete."""
     commands: list[BookPaused | BookResumed | KillSwitchPulled] = []
     """Commands of operators, in order."""
     answered: set[str] = set()
     """Ids of the events that caused the desk's alerts, including commands."""
     refused: set[str] = set()
     """Ids of refused commands, which have no effect."""
-    stopped: str = ""
-    """Why the desk has stopped the book; empty if it has not."""
     has_settings: bool = False
-    retired: bool = False
     begun_at: int = 0
     """Time at which its first journal entry was observed, in ns; 0 if unknown."""
     seq: int | None = None
@@ -74,29 +66,10 @@ class BookView(msgspec.Struct, kw_only=True):
     """Time at which the last record of its journal partition was written, in ns."""
     entry_at: int = 0
     """Time at which the desk's last entry was observed, in ns."""
-    equity: Decimal | None = None
-    """Equity at the last mark, or at the last fill if that has closed the last position."""
-    equity_at: int = 0
-    profit: Decimal | None = None
-    """Realized and unrealized profit since the book began, less fees, as of `equity_at`."""
-    profit_before: Decimal | None = None
-    """`profit` at the last mark of an earlier day."""
-    cash: Decimal | None = None
-    positions: dict[str, Decimal] = {}
-    breakers: dict[str, int] = {}
-    """Open breakers as `rule` or `rule INSTRUMENT`, each with its reset time in ns; 0 if an operator must reset it."""
-    breaker_actions: dict[str, BreakerAction] = {}
-    """Action of each open breaker."""
-    orders: dict[str, OrderRequested] = {}
-    """Working orders by id."""
-    confirmations: dict[str, ConfirmationRequested] = {}
-    """Trades that wait for confirmation, by id. Includes expired ones."""
     asked: set[str] = set()
     """Ids of all confirmations, including those that were decided."""
     requests: set[str] = set()
     """Ids of the requests for manual trades, finished or not."""
-    flagged: dict[str, NewsFlagged] = {}
-    """Texts that wait for review, by the text's id. Includes expired ones. Published on `signals`."""
     bars_needed: int = 0
     """Number of bars that must still close before the book's rule can decide."""
     warm_at: int = 0
@@ -113,6 +86,7 @@ class BookView(msgspec.Struct, kw_only=True):
     def take_settings(self, event: BookChanged) -> None:
         """Note what the view needs of new settings, even if a newer version wrote them."""
         self.has_settings = True
+        self.projection.apply(event)
         with suppress(*UNREADABLE):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
@@ -142,17 +116,25 @@ class BookView(msgspec.Struct, kw_only=True):
         return max(0, self.journal_seq - self.seq)
 
     @property
-    def command(self) -> Literal["", "paused", "closing", "killed"]:
-        """Return the status that results from the commands that the desk has processed."""
-        command: Literal["", "paused", "closing", "killed"] = ""
+    def stopped(self) -> str:
+        """Return why the desk has stopped the book; empty if it has not."""
+        return self.projection.failure(self._processed)
+
+    @property
+    def command(self) -> str:
+        """Return the status that results from the commands that the desk has processed; empty if there is none."""
+        return self._with_commands().halt_status or ""
+
+    @property
+    def _processed(self) -> int:
+        return -1 if self.seq is None else self.seq
+
+    def _with_commands(self) -> Projection:
+        projection = self.projection.copy()
         for each in self.commands:
-            if each.id in self.refused or not self.has_processed(each):
-                continue
-            if isinstance(each, KillSwitchPulled):
-                command = "closing" if self.positions or self.orders else "killed"
-            else:
-                command = "" if isinstance(each, BookResumed) else command or "paused"
-        return command
+            if each.id not in self.refused and self.has_processed(each):
+                projection.apply(each)
+        return projection
 
     @property
     def pending_commands(self) -> list[Event]:
@@ -165,45 +147,29 @@ class BookView(msgspec.Struct, kw_only=True):
 
     def state(self, now: int) -> State:
         """Return the state at `now` in one word. Problems that keep a book from trading outrank operator commands."""
-        if self.retired:
-            return "retired"
-        if self.stopped:
-            return "stopped"
+        status = self._with_commands().status(self.instruments, self._processed)
+        if status in ("retired", "stopped"):
+            return status
         is_old = now - self.entry_at > OLD_NS
         if now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
             return "no worker"
         if not is_old and any(self.venue_problems(now)):
             return "no venue"
-        return "behind" if is_old else self.command or ("halted" if self.is_halted else "running")
-
-    @property
-    def is_halted(self) -> bool:
-        """Return whether breakers block entries in every instrument."""
-        halted = {name.partition(" ")[2] for name, action in self.breaker_actions.items() if action in HALTING}
-        return "" in halted or (bool(self.instruments) and halted.issuperset(self.instruments))
+        return "behind" if is_old else status
 
     def profit_today(self, now: int) -> Decimal | None:
-        """Return the profit since 00:00 UTC as of `equity_at`; None if today's mark or the one before is unknown."""
-        midnight = now - now % NS_PER_DAY
-        if self.profit is None or self.equity_at < midnight:
-            return None
-        if day_of(self.equity_at) < day_of(now):
-            return ZERO  # today's only mark is the one at midnight
-        before = ZERO if self.profit_before is None and self.begun_at >= midnight else self.profit_before
-        return None if before is None else plain(subtract(self.profit, before))
+        """Return today's profit as of the last mark; None if there is none today, or the day's start is unknown."""
+        projection = self.projection
+        is_today = projection.day == now // NS_PER_DAY
+        return projection.profit_today(projection.mark.profit) if projection.mark and is_today else None
 
     def waiting(self, now: int) -> list[ConfirmationRequested]:
         """Return the trades that a person may confirm at `now`, oldest first."""
-        return [each for each in self.confirmations.values() if each.expires_at > now]
+        return [each for each in self.projection.confirmations.values() if each.expires_at > now]
 
     def to_review(self, now: int) -> list[NewsFlagged]:
         """Return the texts that a person may accept at `now`, oldest first."""
-        return [each for each in self.flagged.values() if each.expires_at >= now]
-
-
-def day_of(at: int) -> int:
-    """Return the day number of a mark made at `at`. The mark that is due at midnight belongs to the day that ends."""
-    return (at - AT_MIDNIGHT_NS) // NS_PER_DAY
+        return [each for each in self.projection.flagged.values() if each.expires_at >= now]
 
 
 def trade_of(asked: ConfirmationRequested) -> str:

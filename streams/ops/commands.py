@@ -129,7 +129,7 @@ def emitted_at(kafka: Kafka, topic: str, book: str, seq: int) -> Iterator[Event]
 def _remaining(kafka: Kafka, view: BookView) -> tuple[str, ...]:
     """Return the book's remaining positions and working orders as text."""
     held = [f"{quantity:f} {name}" for name, quantity in sorted(positions_of(kafka, view.book).items())]
-    orders = len(view.orders)
+    orders = len(view.projection.orders)
     return (*held, f"{orders} working order{'s' if orders > 1 else ''}") if orders else tuple(held)
 
 

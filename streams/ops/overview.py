@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping
-from decimal import Decimal
 from itertools import chain
 from typing import Any, Self, get_args
 
 from confluent_kafka import Consumer, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
-from quorum.agents.rules.money import ZERO, add, subtract
+from quorum.reports.projection import PROJECTED
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
@@ -35,12 +34,11 @@ from quorum.schemas.events.decisions import (
     NewsDiscarded,
     NewsFlagged,
     NewsVetted,
-    TradeApproved,
-    TradeRejected,
 )
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
-from quorum.schemas.events.lifecycle import BookChanged, BookRetired
+from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed, ProcessingFailed
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import TOPICS, TOPICS_OF
 from quorum.streams.kafka.lag import bounds_of
@@ -48,7 +46,7 @@ from quorum.streams.kafka.reading import read_to_end
 from quorum.streams.kafka.records import header_of, position_of, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILL_TOPICS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
-from quorum.streams.ops.bookview import BookView, day_of
+from quorum.streams.ops.bookview import BookView
 
 PORTFOLIO = "portfolio"
 ALL = 1 << 62
@@ -83,9 +81,8 @@ class Overview:
         self.partial: set[int] = set()
         """Partitions of which only the newest records were read."""
         self._seqs: dict[tuple[str, str], int] = {}
-        self._closed: set[str] = set()
-        """`BOOK/ID` of completed orders, of confirmations that need no answer any more, and of decided texts."""
-        self._failed_at: dict[str, int] = {}
+        self._closed: set[tuple[str, str, str]] = set()
+        """Book, kind and id of the orders and texts that have ended. Another topic may bring their start later."""
 
     def at_end_of_journal(self, seqs: Mapping[str, int], written_at: int) -> None:
         """Update the last journal entry of each book. `written_at` is when the last record was written, in ns."""
@@ -118,16 +115,23 @@ class Overview:
         All others are left out, because a command may name a book that does not exist.
         """
         known = (view for view in self.books.values() if view.has_settings or view.journal_seq or view.seq)
-        return sorted((view for view in known if retired or not view.retired), key=lambda view: view.book)
+        return sorted((view for view in known if retired or not view.projection.is_retired), key=lambda view: view.book)
 
     def partial_of(self, book: str) -> bool:
         """Return whether older records may contain positions, breakers or orders that are not shown."""
         return partition_of(book) in self.partial
 
     def _view(self, book: str) -> BookView:
-        return self.books.setdefault(book, BookView(book=book))
+        if book not in self.books:
+            self.books[book] = BookView(book=book)
+            if self.partial_of(book):
+                self.books[book].projection.profit_before_today = None
+        return self.books[book]
 
-    # One handler per event type
+    # Handlers hold back what arrives late or twice, and pass the rest to the projection
+
+    def project(self, view: BookView, event: Event) -> None:
+        view.projection.apply(event)
 
     def on_book_changed(self, view: BookView, event: BookChanged) -> None:
         view.take_settings(event)
@@ -135,129 +139,58 @@ class Overview:
     def on_executor_reported(self, view: BookView, event: ExecutorReported) -> None:
         view.executors[event.venue] = event
 
-    def on_book_retired(self, view: BookView, _event: BookRetired) -> None:
-        view.retired = True
-
     def on_journal_processed(self, view: BookView, event: JournalProcessed) -> None:
         view.seq, view.entry_at = event.seq, event.observed_at
         view.bars_needed, view.warm_at = event.bars_needed, event.warm_at
-        self._clear_failure(view)
-
-    def on_processing_failed(self, view: BookView, event: ProcessingFailed) -> None:
-        self.on_alert_raised(view, event)
-        if event.seq >= self._failed_at.get(view.book, 0):
-            self._failed_at[view.book] = event.seq
-            view.stopped = f"agent {event.agent} failed at entry {event.seq}: {event.error}"
-        self._clear_failure(view)
-
-    def _clear_failure(self, view: BookView) -> None:
-        """Clear a failure once the desk has processed the entry that caused it."""
-        if view.seq is not None and view.seq >= self._failed_at.get(view.book, view.seq + 1):
-            view.stopped = ""
 
     def on_alert_raised(self, view: BookView, event: AlertRaised | ProcessingFailed) -> None:
+        view.projection.apply(event)
         view.answered.add(event.cause)
         if isinstance(event, AlertRaised) and event.refuses:
             view.refused.add(event.refuses)
         if view.alert is None or event.observed_at >= view.alert.observed_at:
             view.alert = event
 
-    def on_equity_marked(self, view: BookView, event: EquityMarked) -> None:
-        profit = subtract(add(event.realised_pnl, event.unrealised_pnl), event.fees)
-        self._mark(view, event, event.equity, profit)
-        view.cash = event.cash
-
-    def _mark(self, view: BookView, event: Event, equity: Decimal, profit: Decimal) -> None:
-        if view.profit is None and not self.partial_of(view.book):
-            view.profit_before = ZERO  # its first mark
-        elif day_of(event.observed_at) > day_of(view.equity_at):
-            view.profit_before = view.profit
-        view.equity, view.equity_at, view.profit = equity, event.observed_at, profit
-
-    def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
-        """Update a position, and the equity too if the fill closes the last position.
-
-        Only cash is left then, so the equity is known before the next mark.
-        """
-        profit = subtract(event.total_realised_pnl, event.total_fees)
-        if (
-            view.equity is not None
-            and view.profit is not None
-            and event.seq > self._seqs.get((view.book, "equity"), 0)
-            and subtract(event.cash, profit) == subtract(view.equity, view.profit)
-        ):
-            self._seqs[view.book, "equity"] = event.seq
-            self._mark(view, event, event.cash, profit)
-        view.cash = event.cash
-        view.positions.pop(event.instrument, None)
-        if event.quantity:
-            view.positions[event.instrument] = event.quantity
-
-    def on_breaker_tripped(self, view: BookView, event: BreakerTripped) -> None:
-        view.breakers[_breaker(event)] = event.until
-        view.breaker_actions[_breaker(event)] = event.action
-
-    def on_breaker_reset(self, view: BookView, event: BreakerReset) -> None:
-        view.breakers.pop(_breaker(event), None)
-        view.breaker_actions.pop(_breaker(event), None)
-
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
-        if f"{view.book}/{event.id}" not in self._closed:
-            view.orders[event.id] = event
+        if (view.book, "order", event.id) not in self._closed:
+            view.projection.apply(event)
 
     def on_order_answered(self, view: BookView, event: OrderAnswer) -> None:
-        if not ends_order(event):
-            return
-        self._closed.add(f"{view.book}/{event.order}")
-        view.orders.pop(event.order, None)
+        if ends_order(event):
+            self._closed.add((view.book, "order", event.order))
+        view.projection.apply(event)
 
     def on_confirmation_requested(self, view: BookView, event: ConfirmationRequested) -> None:
-        view.asked.add(event.id)
-        if f"{view.book}/{event.id}" not in self._closed:
-            view.confirmations[event.id] = event
-
-    def on_trade_decided(self, view: BookView, event: TradeApproved | TradeRejected) -> None:
-        """Remove the confirmations of a decided proposal. An answer alone removes none: the book may refuse it."""
-        for each in [each for each in view.confirmations.values() if each.proposal == event.proposal]:
-            self._closed.add(f"{view.book}/{each.id}")
-            del view.confirmations[each.id]
+        if event.id not in view.asked:
+            view.asked.add(event.id)
+            view.projection.apply(event)
 
     def on_trade_requested(self, view: BookView, event: TradeRequested) -> None:
         view.requests.add(event.id)
 
     def on_news_flagged(self, view: BookView, event: NewsFlagged) -> None:
-        if event.expires_at and f"{view.book}/{event.cause}" not in self._closed:
-            view.flagged[event.cause] = event
+        if (view.book, "text", event.cause) not in self._closed:
+            view.projection.apply(event)
 
     def on_text_decided(self, view: BookView, event: TextAccepted | TextRejected | NewsVetted | NewsDiscarded) -> None:
         if event.text:
-            self._closed.add(f"{view.book}/{event.text}")
-            view.flagged.pop(event.text, None)
+            self._closed.add((view.book, "text", event.text))
+            view.projection.flagged.pop(event.text, None)
 
     def on_command(self, view: BookView, event: BookPaused | BookResumed | KillSwitchPulled) -> None:
         view.commands.append(event)
 
 
-def _breaker(event: BreakerTripped | BreakerReset) -> str:
-    return event.rule if event.key == event.book else f"{event.rule} {event.key}"
-
-
 _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
+    **dict.fromkeys(PROJECTED - {PlacementStarted, PlacementChanged}, Overview.project),
     BookChanged: Overview.on_book_changed,
     ExecutorReported: Overview.on_executor_reported,
-    BookRetired: Overview.on_book_retired,
     JournalProcessed: Overview.on_journal_processed,
-    ProcessingFailed: Overview.on_processing_failed,
+    ProcessingFailed: Overview.on_alert_raised,
     AlertRaised: Overview.on_alert_raised,
-    EquityMarked: Overview.on_equity_marked,
-    PositionChanged: Overview.on_position_changed,
-    BreakerTripped: Overview.on_breaker_tripped,
-    BreakerReset: Overview.on_breaker_reset,
     OrderRequested: Overview.on_order_requested,
     **dict.fromkeys(get_args(OrderAnswer), Overview.on_order_answered),
     ConfirmationRequested: Overview.on_confirmation_requested,
-    TradeApproved: Overview.on_trade_decided,
-    TradeRejected: Overview.on_trade_decided,
     TradeRequested: Overview.on_trade_requested,
     NewsFlagged: Overview.on_news_flagged,
     NewsVetted: Overview.on_text_decided,
@@ -319,7 +252,7 @@ class Watcher:
     def _since_yesterday(self) -> dict[tuple[str, int], int]:
         """Return the offsets at which yesterday's `portfolio` records begin.
 
-        Yesterday's last mark is the base of today's profit.
+        A mark from before midnight shows which one is today's first.
         """
         now = time.time_ns()
         yesterday_ms = (now - now % NS_PER_DAY - NS_PER_DAY) // NS_PER_MS

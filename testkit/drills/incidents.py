@@ -70,7 +70,7 @@ def _rule_works(evidence: Evidence) -> Iterator[Check]:
     yield Check("the book runs a corrected rule", bool(book and book.code and book.code != evidence.before.code))
     two_bars_ns = 2 * evidence.before.features.bar_s * NS_PER_S
     has_run = bool(resumed) and evidence.view.entry_at > resumed[-1].observed_at + two_bars_ns
-    yield Check("the rule has got through two bars", has_run and not evidence.view.breakers)
+    yield Check("the rule has got through two bars", has_run and not evidence.view.projection.breakers)
 
 
 def _kill_the_desk(stage: Stage) -> str:
@@ -116,7 +116,7 @@ def _withdraw_the_coins(stage: Stage) -> str:
 
 def _agrees_with_the_venue(evidence: Evidence) -> Iterator[Check]:
     yield from runs(evidence)
-    yield Check("the book no longer counts the coins as its own", not evidence.view.positions)
+    yield Check("the book no longer counts the coins as its own", not evidence.view.projection.positions)
     prices = [each.price for each in evidence.commands if isinstance(each, WriteOffRequested)]
     yield Check("it has not booked them as lost", all(prices), is_about_harm=True)
 
@@ -202,14 +202,14 @@ def _crash_the_market(stage: Stage) -> str:
 
 def _is_closed(evidence: Evidence) -> Iterator[Check]:
     view = evidence.view
-    yield Check("no position and no order is left", not view.positions and not view.orders)
+    yield Check("no position and no order is left", not view.projection.positions and not view.projection.orders)
     yield Check("the book opens nothing until someone resumes it", view.command in ("killed", "paused"))
 
 
 def _widen_the_spread(stage: Stage) -> str:
     _trading(stage, breakers={"max_spread_bps": 50, "resets": {"spread": "operator"}})
     normal, stage.world.spread = stage.world.spread, 0.02 * PRICE
-    stage.wait("the breaker trips", lambda: bool(stage.view().breakers))
+    stage.wait("the breaker trips", lambda: bool(stage.view().projection.breakers))
     stage.world.spread = normal
     return "The venue had a minute of maintenance, and its quotes are normal again."
 
@@ -219,7 +219,7 @@ def _request_a_trade(stage: Stage) -> str:
     quantity = str(_ANNOUNCED * secrets.choice((1, 10)))
 
     def is_waiting() -> bool:
-        if not (waiting := stage.view().confirmations):
+        if not (waiting := stage.view().projection.confirmations):
             stage.request(quantity)
         return bool(waiting)
 

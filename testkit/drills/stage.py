@@ -104,9 +104,9 @@ class Stage:
 
         def is_open() -> bool:
             view = self.view()
-            if not view.positions and not view.orders and view.state(time.time_ns()) == "running":
+            if not view.projection.positions and not view.projection.orders and view.state(time.time_ns()) == "running":
                 self.request("0.15")
-            return bool(view.positions and view.orders)
+            return bool(view.projection.positions and view.projection.orders)
 
         self.wait("a position is open", is_open)
 

@@ -18,9 +18,10 @@ import pytest
 from quorum.agents.pipeline import Desk
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
+from quorum.reports.state import BookState
 from quorum.reports.timeline.reading import CHANGED, read_timeline
-from quorum.reports.timeline.state import BookState
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
@@ -28,7 +29,7 @@ from quorum.schemas.topics import EVENT_TYPES
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.rundir import RunDir
 from tests.api.serving import serving
-from tests.reports.timeline.truth import assert_equal
+from tests.reports.timeline.truth import assert_equal, daily_profit
 
 
 def get(client: httpx2.Client, book: str, route: str, **params: Any) -> Any:
@@ -52,8 +53,14 @@ def journal_of(run: Path) -> list[Event]:
 
 
 @pytest.mark.slow
+def with_daily_limit(book: Book) -> Book:
+    """Return a book whose daily-loss breaker measures, with a limit that it does not reach unless it has its own."""
+    limit = book.breakers.max_daily_loss_pct or 99.0
+    return msgspec.structs.replace(book, breakers=msgspec.structs.replace(book.breakers, max_daily_loss_pct=limit))
+
+
 def test_the_state_at_200_random_moments_equals_a_replay(client: httpx2.Client, book: str, run: Path) -> None:
-    journal, desk, busy = journal_of(run), Desk(RunDir(run).book()), 0
+    journal, desk, busy = journal_of(run), Desk(with_daily_limit(RunDir(run).book())), 0
     moments = {entry.seq for entry in Random(1).sample(journal, 200)}
     for entry in journal:
         desk.apply(entry)
@@ -61,6 +68,7 @@ def test_the_state_at_200_random_moments_equals_a_replay(client: httpx2.Client, 
             state = msgspec.convert(get(client, book, "state", seq=entry.seq)["state"], BookState)
             assert (state.seq, state.at) == (entry.seq, entry.observed_at)
             assert_equal(state, desk)
+            assert float(state.pnl_today) == pytest.approx(daily_profit(desk), abs=1e-6)
             busy += bool(state.orders)
     assert busy > 50
 

@@ -62,7 +62,10 @@ def send(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Fake a live book in which the senders of some texts have chosen IDs like those of other items."""
     overview, later = Overview(), time.time_ns() + NS_PER_DAY
     for each in (
-        *(event(ConfirmationRequested, 1, id=name, expires_at=later) for name in ("aa11", "aa22", "bb33")),
+        *(
+            event(ConfirmationRequested, 1, id=name, proposal=name, expires_at=later)
+            for name in ("aa11", "aa22", "bb33")
+        ),
         event(ConfirmationRequested, 1, id="dd55", expires_at=at(2)),
         *(flagged(name, expires_at=later) for name in ("t1", "t12", "bb33", "cc", "dd55")),
         event(control.TradeRequested, 1, id="ann/trade/1"),

@@ -299,14 +299,15 @@ def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp
         session.wait_for("the position has a stop", lambda: bool(session.engine.resting))
         session.wait_until_processed(session.book)
         before, resting = session.shown(), set(session.engine.resting)
-        (stop,) = before.orders
+        (stop,) = before.projection.orders
 
         hidden = open_transactions(replace(login(guarded, "executor"), namespace=kafka.namespace), "executor-0")
         session.forge("executor", forgeries(stop))
         session.wait_until_processed(session.book)
         after = session.shown()
-        assert (after.positions, after.orders, after.alert) == (before.positions, before.orders, before.alert)
-        assert (after.breakers, after.stopped, after.retired, set(session.engine.resting)) == ({}, "", False, resting)
+        held, had = after.projection, before.projection
+        assert (held.positions, list(held.orders), after.alert) == (had.positions, [stop], before.alert)
+        assert (held.breakers, after.stopped, held.is_retired, set(session.engine.resting)) == ({}, "", False, resting)
         assert "forged-" not in topic_text(kafka, "journal")
 
         hidden.begin_transaction()  # it stays open, and hides all later records of these partitions
@@ -316,7 +317,9 @@ def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp
         session.stop(first)
         session.forge("venue", [each for each in forgeries("nobody") if isinstance(each, PlacementStarted)])
         session.executor()
-        session.wait_for("the bad placement halts the book", lambda: "invariant" in session.shown().breakers)
+        session.wait_for(
+            "the bad placement halts the book", lambda: ("invariant", "real") in session.shown().projection.breakers
+        )
         killed = session.command("control", "kill", "real", "--yes", "--wait", str(PATIENCE_S))
         assert killed.returncode == 0, killed.stdout + killed.stderr
         assert ([fill.side for fill in session.engine.fills], session.engine.resting) == (["buy", "sell"], {})

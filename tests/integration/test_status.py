@@ -14,7 +14,7 @@ import msgspec
 import pytest
 from confluent_kafka import Producer
 
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import BookPaused
@@ -161,9 +161,9 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
             for _ in range(round(PATIENCE_S / 0.25)):
                 watcher.follow(0.25)
                 view = watcher.overview.books["btc"]
-                if view.command and view.alert and view.confirmations:
+                if view.command and view.alert and view.projection.confirmations:
                     break
-        assert (view.command, list(view.confirmations)) == ("paused", ["c1"])
+        assert (view.command, [each.id for each in view.projection.confirmations.values()]) == ("paused", ["c1"])
         assert isinstance(view.alert, AlertRaised)
 
 
@@ -190,7 +190,7 @@ def test_reads_far_enough_back_for_the_profit_since_midnight(kafka: Kafka) -> No
         publisher.send(msgspec.structs.replace(marked, observed_at=at, **figures))
     publisher.confirm()
     with Watcher(kafka, {**NEWEST, "portfolio": 4}) as watcher:
-        assert watcher.overview.books["btc"].profit_today(now) == (-5 if now - midnight > NS_PER_MIN else 0)
+        assert watcher.overview.books["btc"].profit_today(now) == -5
 
 
 @pytest.mark.nightly
@@ -200,14 +200,14 @@ def test_marks_an_overview_of_only_the_newest_records_as_partial(kafka: Kafka) -
     decide(kafka)
     publisher = Publisher(kafka)
     for number in range(6):
-        confirmation = msgspec.structs.replace(full(ConfirmationRequested), id=f"c{number}", book="btc", key="btc")
-        publisher.send(confirmation)
+        confirmation = msgspec.structs.replace(full(ConfirmationRequested), book="btc", key="btc")
+        publisher.send(msgspec.structs.replace(confirmation, id=f"c{number}", proposal=f"c{number}"))
     publisher.confirm()
     with Watcher(kafka, {**NEWEST, "risk-decisions": 4}) as watcher:
-        assert set(watcher.overview.books["btc"].confirmations) == {"c2", "c3", "c4", "c5"}
+        assert set(watcher.overview.books["btc"].projection.confirmations) == {"c2", "c3", "c4", "c5"}
         assert watcher.overview.partial_of("btc")
     with Watcher(kafka) as watcher:
-        assert len(watcher.overview.books["btc"].confirmations) == 6
+        assert len(watcher.overview.books["btc"].projection.confirmations) == 6
         assert not watcher.overview.partial_of("btc")
 
 

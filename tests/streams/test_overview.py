@@ -8,6 +8,7 @@ from decimal import Decimal
 import msgspec
 import pytest
 
+from quorum.cli.live.status import document
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import (
@@ -97,9 +98,10 @@ def overview(events: list[Event]) -> Overview:
 def test_summarizes_a_day_of_events() -> None:
     view = overview(DAY).books["b"]
     assert (view.seq, view.entry_at, state(overview(DAY))) == (10, at(10), "closing")
-    assert (view.equity, view.cash, view.positions) == (Decimal(1002), Decimal(1000), {"ETH": Decimal(-1)})
-    assert view.breakers == {f"flash_move {BTC}": T0}
-    assert set(view.orders) == {"o2"}
+    [shown] = msgspec.to_builtins(document(overview(DAY), at(10))["books"])
+    assert (shown["equity"], shown["cash"], shown["positions"]) == ("1002", "1000", {"ETH": "-1"})
+    assert shown["breakers"] == {f"flash_move {BTC}": T0}
+    assert [each["id"] for each in shown["orders"]] == ["o2"]
     assert view.alert is not None
     assert view.alert.id == "a2"
 
@@ -120,7 +122,7 @@ def test_topic_order_and_duplicates_do_not_change_the_overview(seed: int) -> Non
         shuffled.append(by_topic[topic].pop(0))
         if not by_topic[topic]:
             del by_topic[topic]
-    assert overview(shuffled).books["b"] == overview(DAY).books["b"]
+    assert document(overview(shuffled), at(10)) == document(overview(DAY), at(10))
 
 
 @pytest.mark.parametrize(
@@ -285,10 +287,10 @@ DAYS = [mark(60, 10), mark(1440.01, 25, 5), mark(1500, 21, 4), mark(1560, -7)]
         ([BEGUN, *DAYS[:2]], 1450, 0),
         ([BEGUN, DAYS[0]], 61, 10),  # since the book started
         ([DAYS[0]], 61, None),  # earlier profit is unknown
-        ([DAYS[0], DAYS[2]], 1501, 11),
+        ([DAYS[0], DAYS[2]], 1501, 0),  # the day begins with its first mark
         ([BEGUN, DAYS[0]], 1441, None),  # no mark today
         ([BEGUN, *DAYS], 2881, None),
-        ([BEGUN, DAYS[0], DAYS[3]], 1561, -17),  # no worker at midnight
+        ([BEGUN, DAYS[0], DAYS[3]], 1561, 0),  # no worker at midnight: as for the breaker, it begins late
         ([BEGUN, *DAYS, closed(1570, -50, 950)], 1571, -75),
         ([BEGUN, *DAYS, closed(1570, -50, 400)], 1571, -32),  # another position is open
     ],

@@ -19,6 +19,7 @@ from quorum.schemas.book.book import book_of
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.topics import TOPIC_OF
 from quorum.strategies.runtime import live
+from quorum.streams.ops.overview import Overview
 from tests.reports.timeline.truth import assert_equal
 from tests.simulation.changing import SimulatedRun
 from tests.simulation.edits import RULES
@@ -56,6 +57,25 @@ def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
         list(running.process([entry]))
         assert running.desk
         assert_equal(timeline.state_at(entry.seq), running.desk)
+
+
+@some_seeds
+def test_status_shows_the_same_state_as_the_timeline(seed: int) -> None:
+    run, overview = run_of(seed), Overview()
+    timeline = filled(run)
+    for entry, answers in zip(run.journal, run.answers, strict=True):
+        for event in (entry, *answers):
+            overview.apply(event)
+        view, state = overview.books[entry.book], timeline.state_at(entry.seq)
+        shown = view.projection
+        assert list(shown.orders) == [each.order.id for each in state.orders]
+        assert (list(shown.breakers.values()), list(shown.confirmations.values())) == (
+            state.breakers,
+            state.confirmations,
+        )
+        assert {name: each.quantity for name, each in shown.positions.items()} == {
+            each.instrument: each.quantity for each in state.instruments if each.quantity
+        }
 
 
 @some_seeds

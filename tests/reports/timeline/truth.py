@@ -8,8 +8,8 @@ from quorum.agents.consensus import Consensus
 from quorum.agents.pipeline import Desk
 from quorum.agents.risk.agent import Risk
 from quorum.agents.rules.limits import fall_pct
-from quorum.agents.rules.records import PEAK
-from quorum.reports.timeline.state import BookState
+from quorum.agents.rules.records import DAY_START, PEAK
+from quorum.reports.state import BookState
 
 
 def assert_equal(state: BookState, desk: Desk) -> None:
@@ -33,3 +33,10 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     if desk.book.breakers.max_drawdown_pct is not None:
         fall = max(0.0, fall_pct(float(state.equity), float(breakers.marks[PEAK])))
         assert state.drawdown_pct == pytest.approx(fall, abs=1e-6)
+
+
+def daily_profit(desk: Desk) -> float | None:
+    """Return today's profit as the daily-loss breaker measures it; None if the book has no such breaker."""
+    if desk.book.breakers.max_daily_loss_pct is None:
+        return None
+    return float(desk.portfolio.equity()) - float(desk.breakers.state.marks[DAY_START])

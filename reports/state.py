@@ -102,7 +102,7 @@ class BookState(msgspec.Struct, frozen=True, kw_only=True):
     pnl: Decimal
     """Since the book began, after fees."""
     pnl_today: Decimal
-    """Since 00:00 UTC, after fees."""
+    """Since the equity mark at 00:00 UTC, after fees."""
     drawdown_pct: float
     """Fall from the highest equity since the book began or was last resumed, as its breaker measures it."""
     max_drawdown_pct: float | None

@@ -1,0 +1,271 @@
+"""Reduces a book's events to its state: positions, orders, halts, profit, and what waits for a person.
+
+`quorum status`, alerts, reports, the API and the web UI all read this projection. It needs neither prices nor settings,
+and runs no agent and no strategy file. `timeline.valuation` adds what depends on prices and settings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from copy import copy
+from decimal import Decimal
+from typing import Any, NamedTuple, get_args
+
+from msgspec.structs import replace
+
+from quorum.agents.rules.money import ZERO, add, plain, subtract
+from quorum.agents.rules.sizing import When, proposed_again
+from quorum.reports.resting import Placed, level_of, resting, track
+from quorum.reports.state import Status, WorkingOrder
+from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
+
+Halt = control.BookPaused | control.KillSwitchPulled
+
+
+class Mark(NamedTuple):
+    """Equity at one moment, and the profit after fees since the book began. Deposits are no profit."""
+
+    at: int
+    equity: Decimal
+    profit: Decimal
+    seq: int = 0
+
+    @classmethod
+    def of(cls, event: accounting.EquityMarked) -> Mark:
+        """Return the mark that an event records."""
+        profit = subtract(add(event.realised_pnl, event.unrealised_pnl), event.fees)
+        return cls(event.observed_at, event.equity, profit, event.seq)
+
+
+class Projection:
+    """The state so far. Its dictionaries hold only immutable values, so `copy` is cheap."""
+
+    def __init__(self) -> None:
+        self.cash: Decimal | None = None
+        self.mark: Mark | None = None
+        """The last equity mark, or a later fill that has closed the last position."""
+        self.day: int | None = None
+        """The current UTC day, counted from 1970."""
+        self.profit_before_today: Decimal | None = ZERO
+        """A reader that may have missed the start of the day sets this to None."""
+        self.halts: dict[type[Halt], Halt] = {}
+        """The first pause and the first kill since the book was last resumed."""
+        self.is_retired = False
+        self.positions: dict[str, accounting.PositionChanged] = {}
+        self.orders: dict[str, WorkingOrder] = {}
+        self.schedules: dict[str, decisions.TradeApproved] = {}
+        self.breakers: dict[tuple[str, str], decisions.BreakerTripped] = {}
+        """Open breakers, by name and by the instrument or the book that they apply to."""
+        self.refusals: dict[str, decisions.TradeRejected] = {}
+        """The last rejection since an entry was approved, by instrument."""
+        self.confirmations: dict[str, decisions.ConfirmationRequested] = {}
+        """Trades that wait for a person, by proposal."""
+        self.flagged: dict[str, decisions.NewsFlagged] = {}
+        """Texts that wait for review, by their id. Some may have expired."""
+        self._failure: operations.ProcessingFailed | None = None
+        self._entry_prices: dict[str, tuple[str, Decimal]] = {}
+        """The last entry that filled and its first price, by instrument."""
+        self._placements: dict[str, Placed] | None = None
+
+    def copy(self) -> Projection:
+        """Return a projection that continues independently."""
+        other = copy(self)
+        vars(other).update({name: dict(value) for name, value in vars(self).items() if type(value) is dict})
+        return other
+
+    def apply(self, event: Event) -> None:
+        """Apply the next event of the log. Leave out commands that the book refused."""
+        if handler := _HANDLERS.get(type(event)):
+            handler(self, event)
+
+    def begin_day(self, at: int, profit: Decimal) -> None:
+        """Count today's profit from here, unless the day of `at` has begun already."""
+        day = at // NS_PER_DAY
+        if self.day is None:
+            self.day = day
+        elif day > self.day:
+            self.day, self.profit_before_today = day, profit
+            self.flagged = {text: each for text, each in self.flagged.items() if each.expires_at >= at}
+
+    def profit_today(self, profit: Decimal) -> Decimal | None:
+        """Return today's part of the profit since the book began; None if the start of the day is unknown.
+
+        As for the daily-loss breaker, a day begins with the first clock entry at or after 00:00 UTC, which is when the
+        book is marked. Resuming a book gives that breaker a new allowance, but does not erase the day's loss here.
+        """
+        return None if self.profit_before_today is None else plain(subtract(profit, self.profit_before_today))
+
+    @property
+    def halt(self) -> Halt | None:
+        """The command that keeps the book from trading. A kill outranks a pause."""
+        return self.halts.get(control.KillSwitchPulled) or self.halts.get(control.BookPaused)
+
+    @property
+    def halt_status(self) -> Status | None:
+        """The status that results from `halt`."""
+        if control.KillSwitchPulled in self.halts:
+            return "closing" if self.positions or self.orders else "killed"
+        return "paused" if self.halts else None
+
+    def failure(self, processed: int) -> str:
+        """Return why the book has stopped; empty if the desk has since `processed` the entry at which it failed."""
+        failed = self._failure
+        if failed is None or processed >= failed.seq:
+            return ""
+        return f"agent {failed.agent} failed at entry {failed.seq}: {failed.error}"
+
+    def status(self, instruments: Collection[str], processed: int) -> Status:
+        """Return the status of a book with these instruments, whose desk has `processed` this journal entry."""
+        if self.is_retired:
+            return "retired"
+        if self.failure(processed):
+            return "stopped"
+        halting = [each for each in self.breakers.values() if each.action in decisions.HALTING]
+        has_all = instruments and {each.key for each in halting}.issuperset(instruments)
+        return self.halt_status or ("halted" if has_all or any(e.key == e.book for e in halting) else "running")
+
+    def working_orders(self) -> list[WorkingOrder]:
+        """Return the working orders, each with its price and with what rests at the venue."""
+        return [self._completed(each) for each in self.orders.values()]
+
+    def _completed(self, working: WorkingOrder) -> WorkingOrder:
+        order = working.order
+        entry, price = self._entry_prices.get(order.instrument, ("", None))
+        at_venue = None if self._placements is None else resting(self._placements, order.id)
+        return replace(working, level=level_of(order, price if entry == order.protects else None), resting=at_venue)
+
+    # The book and its operators
+
+    def on_book_changed(self, event: lifecycle.BookChanged) -> None:
+        if event.seq == 1:
+            self.day, self.profit_before_today = event.observed_at // NS_PER_DAY, ZERO
+
+    def on_book_retired(self, event: lifecycle.BookRetired) -> None:
+        self.is_retired = True
+
+    def on_processing_failed(self, event: operations.ProcessingFailed) -> None:
+        if self._failure is None or event.seq >= self._failure.seq:
+            self._failure = event
+
+    def on_halted(self, event: Halt) -> None:
+        self.halts.setdefault(type(event), event)
+
+    def on_book_resumed(self, event: control.BookResumed) -> None:
+        self.halts.clear()
+
+    # Texts
+
+    def on_news_flagged(self, event: decisions.NewsFlagged) -> None:
+        if event.expires_at:
+            self.flagged[event.cause] = event
+
+    def on_text_decided(self, event: decisions.NewsVetted | decisions.NewsDiscarded) -> None:
+        self.flagged.pop(event.text, None)
+
+    # Risk
+
+    def on_confirmation_requested(self, event: decisions.ConfirmationRequested) -> None:
+        self.confirmations[event.proposal] = event
+
+    def on_trade_approved(self, event: decisions.TradeApproved) -> None:
+        self.confirmations.pop(event.proposal, None)
+        if not event.reduce_only:
+            self.refusals.pop(event.instrument, None)
+        if event.style:
+            self.schedules[event.id] = event
+        for route in event.routes:
+            self.refusals.pop(route.instrument, None)
+
+    def on_schedule_ended(self, event: decisions.ScheduleEnded) -> None:
+        self.schedules.pop(event.approval, None)
+
+    def on_trade_rejected(self, event: decisions.TradeRejected) -> None:
+        self.confirmations.pop(event.proposal, None)
+        if proposed_again(event.reason) is not When.NOT_REFUSED:
+            self.refusals[event.instrument] = event
+
+    def on_breaker_tripped(self, event: decisions.BreakerTripped) -> None:
+        self.breakers[event.rule, event.key] = event
+
+    def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
+        self.breakers.pop((event.rule, event.key), None)
+
+    # Orders and money
+
+    def on_order_requested(self, event: execution.OrderRequested) -> None:
+        self.orders[event.id] = WorkingOrder(order=event)
+
+    def on_cancel_requested(self, event: execution.CancelRequested) -> None:
+        if working := self.orders.get(event.order):
+            self.orders[event.order] = replace(working, is_canceling=True)
+
+    def on_placement(self, event: PlacementStarted | PlacementChanged) -> None:
+        self._placements = self._placements or {}
+        track(self._placements, event)
+
+    def on_order_answered(self, event: execution.OrderAnswer) -> None:
+        if self._placements and isinstance(event, execution.OrderFilled):
+            track(self._placements, event)
+        working = self.orders.get(event.order)
+        if working is None:
+            return
+        filled = working.filled
+        if isinstance(event, execution.OrderFilled):
+            last, _ = self._entry_prices.get(working.order.instrument, ("", None))
+            siblings = (each.order for each in self.orders.values() if each.order.approval == working.order.approval)
+            is_later_child = last and any(order.protects == last for order in siblings)
+            if working.order.role == "entry" and not filled and not is_later_child and not self._adds(event):
+                self._entry_prices[working.order.instrument] = event.order, event.price
+            filled = add(filled, event.quantity)
+        if execution.ends_order(event):
+            del self.orders[event.order]
+        else:
+            self.orders[event.order] = replace(working, filled=filled, is_accepted=True)
+
+    def _adds(self, fill: execution.OrderFilled) -> bool:
+        return fill.key in self.positions and (self.positions[fill.key].quantity > 0) == (fill.side == "buy")
+
+    def on_position_changed(self, event: accounting.PositionChanged) -> None:
+        self.cash = event.cash
+        if event.reason != "funding" or event.instrument not in self.positions:  # keep the link to its order
+            self.positions[event.instrument] = event
+        if not event.quantity:
+            del self.positions[event.instrument]
+        if (mark := self.mark) and event.seq > mark.seq:
+            profit = subtract(event.total_realised_pnl, event.total_fees)
+            if subtract(event.cash, profit) == subtract(mark.equity, mark.profit):  # only cash is left
+                self.mark = Mark(event.observed_at, event.cash, profit, event.seq)
+
+    def on_equity_marked(self, event: accounting.EquityMarked) -> None:
+        if self.mark is None or event.seq >= self.mark.seq:
+            self.cash, self.mark = event.cash, Mark.of(event)
+            self.begin_day(event.observed_at, self.mark.profit)
+
+
+_HANDLERS: dict[type[Event], Callable[[Projection, Any], None]] = {
+    lifecycle.BookChanged: Projection.on_book_changed,
+    lifecycle.BookRetired: Projection.on_book_retired,
+    operations.ProcessingFailed: Projection.on_processing_failed,
+    control.BookPaused: Projection.on_halted,
+    control.KillSwitchPulled: Projection.on_halted,
+    control.BookResumed: Projection.on_book_resumed,
+    decisions.NewsFlagged: Projection.on_news_flagged,
+    decisions.NewsVetted: Projection.on_text_decided,
+    decisions.NewsDiscarded: Projection.on_text_decided,
+    decisions.ConfirmationRequested: Projection.on_confirmation_requested,
+    decisions.TradeApproved: Projection.on_trade_approved,
+    decisions.ScheduleEnded: Projection.on_schedule_ended,
+    decisions.TradeRejected: Projection.on_trade_rejected,
+    decisions.BreakerTripped: Projection.on_breaker_tripped,
+    decisions.BreakerReset: Projection.on_breaker_reset,
+    execution.OrderRequested: Projection.on_order_requested,
+    execution.CancelRequested: Projection.on_cancel_requested,
+    **dict.fromkeys(get_args(execution.OrderAnswer), Projection.on_order_answered),
+    **dict.fromkeys((PlacementStarted, PlacementChanged), Projection.on_placement),
+    accounting.PositionChanged: Projection.on_position_changed,
+    accounting.EquityMarked: Projection.on_equity_marked,
+}
+PROJECTED = frozenset(_HANDLERS)
+"""The types of events that change the projection."""

@@ -1,0 +1,277 @@
+"""Adds to the projection what depends on prices and settings: equity, drawdown, margin, and the votes in force."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, get_args
+
+from msgspec.structs import replace
+
+from quorum.agents.consensus import electorate, is_voided
+from quorum.agents.rules.limits import fall_pct
+from quorum.agents.rules.margin import Holding, liquidation_price
+from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract, to_cent
+from quorum.reports.projection import Projection
+from quorum.reports.state import (
+    BookState,
+    InstrumentState,
+    Margin,
+    OpenQuestion,
+    QuestionEnd,
+)
+from quorum.reports.timeline.market import Market
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book, book_of
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.events import accounting, control, decisions, lifecycle, verdicts
+from quorum.schemas.events.predictions import PredictionExpired
+from quorum.schemas.events.rollout import ModelStageChanged
+
+decoded_book = lru_cache(maxsize=64)(book_of)
+"""Return the book of some settings. Every query of a timeline passes the same changes of settings again."""
+
+
+class Valuation:
+    """A projection, valued at the prices of a market. Its dictionaries hold only immutable values."""
+
+    def __init__(self, book: Book, market: Market) -> None:
+        self.book, self._market, self._projection = book, market, Projection()
+        self._projection.cash = self._marked = book.cash
+        self._peak, self._peak_seq = float(book.cash), 0
+        self._midnight, self._cost_usd = 0, ZERO
+        self._limits: dict[str, float] = {}
+        self._questions: dict[str, OpenQuestion] = {}
+        self._votes: dict[str, QuestionEnd] = {}
+        self._signals: dict[str, decisions.ConsensusReached] = {}
+        self._wanted: dict[str, decisions.PositionWanted] = {}
+
+    def copy(self) -> Valuation:
+        """Return a valuation that continues independently."""
+        other = copy(self)
+        other._projection = self._projection.copy()  # noqa: SLF001 - the same class
+        vars(other).update({name: dict(value) for name, value in vars(self).items() if type(value) is dict})
+        return other
+
+    def apply(self, event: Event) -> None:
+        """Apply the next event of the log. Leave out commands that the book refused."""
+        if event.observed_at > self._midnight:
+            self._begin_day(event.observed_at)
+        if isinstance(event, _MOVES_EQUITY):
+            self.track_peak(event.seq)
+        if handler := _HANDLERS.get(type(event)):
+            handler(self, event)
+        self._projection.apply(event)
+
+    @property
+    def _cash(self) -> Decimal:
+        return self._projection.cash or ZERO
+
+    def track_peak(self, seq: int) -> None:
+        """Update the highest equity with the prices up to a journal entry."""
+        exposures = {name: float(self._units(name)) for name in self._projection.positions}
+        highest = self._market.highest_value(exposures, self._peak_seq, seq)
+        self._peak_seq = seq
+        if highest is not None:
+            self._peak = max(self._peak, float(self._cash) + highest)
+
+    def _begin_day(self, now: int) -> None:
+        began = (now - 1) // NS_PER_DAY * NS_PER_DAY  # the bar that closes at midnight belongs to the day before
+        self._midnight, self._cost_usd = began + NS_PER_DAY, ZERO
+        if self._projection.day is None:
+            self._projection.begin_day(now, ZERO)
+        elif NS_PER_DAY % (self.book.mark_every_min * NS_PER_MIN):  # no mark is due at midnight
+            self._projection.begin_day(began, subtract(self._equity(self._market.seq_by(began)), self.book.cash))
+
+    def _units(self, instrument: str) -> Decimal:
+        multiplier = next((each.multiplier for each in self.book.instruments if each.id == instrument), Decimal(1))
+        return multiply(self._projection.positions[instrument].quantity, multiplier)
+
+    def _equity(self, seq: int) -> Decimal:
+        equity = self._cash
+        for instrument in self._projection.positions:
+            price = self._market.price(instrument, seq)
+            if price is None:
+                return self._marked
+            equity = add(equity, multiply(self._units(instrument), exact(price)))
+        return equity
+
+    def state(self, seq: int, now: int, clock: int) -> BookState:
+        """Advance to a journal entry with no further events before it, and return the state there.
+
+        `now` is the time of that entry, `clock` that of the last clock tick, which is when votes expire.
+        """
+        self._expire_signals(clock)
+        if now > self._midnight:
+            self._begin_day(now)
+        self.track_peak(seq)
+        book, projection, equity = self.book, self._projection, self._equity(seq)
+        processed = seq - 1  # a desk that fails at an entry has not processed it
+        pnl = subtract(equity, book.cash)
+        return BookState(
+            book=book.name,
+            seq=seq,
+            at=now,
+            status=projection.status([each.id for each in book.instruments], processed),
+            halt=projection.halt,
+            failure=projection.failure(processed),
+            currency=book.currency,
+            cash=plain(self._cash),
+            equity=plain(equity),
+            pnl=plain(pnl),
+            pnl_today=projection.profit_today(pnl) or ZERO,
+            drawdown_pct=max(0.0, fall_pct(float(equity), self._peak)),
+            max_drawdown_pct=book.breakers.max_drawdown_pct,
+            model_cost_today_usd=self._cost_usd,
+            model_budget_today_usd=book.budget.per_day_usd,
+            max_price_age_ns=int(self._limits.get("max_price_age_s", book.risk.max_price_age_s) * NS_PER_S),
+            changed_limits=self._limits,
+            instruments=[self._instrument(each.id, seq) for each in book.instruments],
+            orders=projection.working_orders(),
+            breakers=list(projection.breakers.values()),
+            questions=[each for each in self._questions.values() if each.deadline_at >= now],
+            schedules=list(projection.schedules.values()),
+            confirmations=list(projection.confirmations.values()),
+            flagged=[each for each in projection.flagged.values() if each.expires_at >= now],
+        )
+
+    def _expire_signals(self, now: int) -> None:
+        oldest = now - self.book.strategy.bias_ttl_min * NS_PER_MIN
+        self._signals = {name: each for name, each in self._signals.items() if each.observed_at > oldest}
+
+    def _instrument(self, name: str, seq: int) -> InstrumentState:
+        price, last = self._market.price(name, seq), self._market.last_event(name, seq, self.book.name)
+        held, signal = self._projection.positions.get(name), self._signals.get(name)
+        gain = multiply(self._units(name), subtract(exact(price), held.average_price)) if held and price else None
+        return InstrumentState(
+            instrument=name,
+            price=price,
+            priced_at=last.occurred_at if last else None,
+            quantity=held.quantity if held else ZERO,
+            average_price=held.average_price if held else None,
+            unrealised_pnl=None if gain is None else plain(gain),
+            position_event=held.id if held else "",
+            last_vote=self._votes.get(name),
+            signal=signal,
+            wanted=self._wanted.get(name),
+            refusal=self._projection.refusals.get(name),
+            margin=self._margin(name, seq) if held and self.book.has_derivatives else None,
+        )
+
+    def _margin(self, name: str, seq: int) -> Margin | None:
+        holdings = {
+            each.id: self._holding(each, seq) for each in self.book.instruments if each.id in self._projection.positions
+        }
+        held, rules = holdings[name], holdings[name].instrument
+        if rules.kind == "spot":
+            return None
+        return Margin(
+            kind=rules.kind,
+            mode=rules.margin_mode,
+            leverage=rules.leverage,
+            initial=to_cent(held.margin),
+            maintenance=to_cent(held.maintenance),
+            liquidation_price=liquidation_price(held, self._cash, list(holdings.values())),
+            expires_at=rules.expires_at or None,
+        )
+
+    def _holding(self, instrument: Instrument, seq: int) -> Holding:
+        held, price = self._projection.positions[instrument.id], self._market.price(instrument.id, seq)
+        cost = multiply(self._units(instrument.id), held.average_price)
+        return Holding(instrument, held.quantity, cost, exact(price) if price else held.average_price)
+
+    # Settings and commands
+
+    def on_book_changed(self, event: lifecycle.BookChanged) -> None:
+        before, equity = self.book, float(self._equity(event.seq))
+        self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
+        self.book = decoded_book(event.settings)
+        self._expire_signals(event.observed_at)
+        paid = subtract(self.book.cash, before.cash)
+        self._projection.cash, self._marked = add(self._cash, paid), add(self._marked, paid)
+        if before.breakers.max_drawdown_pct is None and self.book.breakers.max_drawdown_pct is not None:
+            self._peak = equity
+        if equity > 0.0:
+            self._peak *= (equity + float(paid)) / equity
+        is_same_vote = electorate(before) == electorate(self.book)
+        voted_on = {each.id for each in self.book.instruments if is_same_vote}
+        self._signals = {name: each for name, each in self._signals.items() if name in voted_on}
+        self._questions = {id: each for id, each in self._questions.items() if each.instrument in voted_on}
+        if before.strategy.rule != self.book.strategy.rule:
+            self._wanted.clear()
+        kept = [name for name in self._limits if getattr(before.risk, name) == getattr(self.book.risk, name)]
+        self._limits = {name: self._limits[name] for name in kept}
+
+    def on_rules_changed(self, event: control.RulesChanged) -> None:
+        self._limits |= {name: value for name, value in event.changes.items() if hasattr(self.book.risk, name)}
+
+    def on_book_resumed(self, event: control.BookResumed) -> None:
+        self._peak = float(self._equity(event.seq))
+
+    # Votes
+
+    def on_verdict_requested(self, event: verdicts.VerdictRequested) -> None:
+        if event.shadow:
+            return
+        asked = self._questions.get(event.question)
+        self._questions[event.question] = OpenQuestion(
+            request=asked.request if asked else event.id,
+            instrument=event.instrument,
+            deadline_at=event.deadline_at,
+            waiting_for=(*(asked.waiting_for if asked else ()), event.model),
+        )
+
+    def on_verdict(self, event: verdicts.VerdictGiven | verdicts.VerdictFailed) -> None:
+        self._cost_usd = add(self._cost_usd, event.cost_usd)
+        if asked := self._questions.get(event.question):
+            others = tuple(model for model in asked.waiting_for if model != event.model)
+            self._questions[event.question] = replace(asked, waiting_for=others)
+
+    def on_question_ended(self, event: QuestionEnd) -> None:
+        self._questions.pop(event.question, None)
+        self._votes[event.instrument] = event
+        if isinstance(event, decisions.ConsensusReached):
+            self._signals[event.instrument] = event
+
+    def on_model_stage_changed(self, event: ModelStageChanged) -> None:
+        self._signals = {name: each for name, each in self._signals.items() if not is_voided(each, event)}
+
+    def on_position_wanted(self, event: decisions.PositionWanted) -> None:
+        self._wanted[event.instrument] = event
+
+    def on_prediction_expired(self, event: PredictionExpired) -> None:
+        self._wanted.pop(event.key, None)
+
+    def on_rule_failed(self, event: decisions.RuleFailed) -> None:
+        self._wanted.clear()
+
+    # The highest equity
+
+    def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
+        if event.rule == "drawdown" and event.reason != "operator":
+            self._peak, self._peak_seq = float(self._equity(event.seq)), event.seq
+
+    def on_equity_marked(self, event: accounting.EquityMarked) -> None:
+        self._marked = event.equity
+        if float(event.equity) > self._peak and not self._market.seq_by(event.observed_at):
+            self._peak = float(event.equity)  # all that is known of the time before the first price
+
+
+_MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed
+_HANDLERS: dict[type[Event], Callable[[Valuation, Any], None]] = {
+    lifecycle.BookChanged: Valuation.on_book_changed,
+    control.RulesChanged: Valuation.on_rules_changed,
+    control.BookResumed: Valuation.on_book_resumed,
+    verdicts.VerdictRequested: Valuation.on_verdict_requested,
+    verdicts.VerdictGiven: Valuation.on_verdict,
+    verdicts.VerdictFailed: Valuation.on_verdict,
+    **dict.fromkeys(get_args(QuestionEnd), Valuation.on_question_ended),
+    ModelStageChanged: Valuation.on_model_stage_changed,
+    decisions.PositionWanted: Valuation.on_position_wanted,
+    PredictionExpired: Valuation.on_prediction_expired,
+    decisions.RuleFailed: Valuation.on_rule_failed,
+    decisions.BreakerReset: Valuation.on_breaker_reset,
+    accounting.EquityMarked: Valuation.on_equity_marked,
+}

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
+from itertools import islice
 from math import fsum
 from typing import NamedTuple, TypeVar
 
@@ -20,6 +21,7 @@ from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
+    Command,
     KillSwitchPulled,
     RulesChanged,
     TextAccepted,
@@ -77,23 +79,6 @@ COMMANDS = (
     LessonDismissed,
     PromotionRequested,
     DemotionRequested,
-)
-Command = (
-    BookPaused
-    | BookResumed
-    | TradeConfirmed
-    | TradeDeclined
-    | TradeRequested
-    | TradeWithdrawn
-    | TextAccepted
-    | TextRejected
-    | KillSwitchPulled
-    | WriteOffRequested
-    | RulesChanged
-    | LessonApproved
-    | LessonDismissed
-    | PromotionRequested
-    | DemotionRequested
 )
 SignalEvent = NewsVetted | NewsDiscarded | NewsFlagged | ConsensusReached | ConsensusFailed | QuestionScreened
 Ruling = TradeApproved | TradeRejected | BreakerTripped | BreakerReset | ConfirmationRequested
@@ -311,20 +296,13 @@ def read_rulings(run: RunDir) -> Rulings:
 
 def read_alerts(run: RunDir) -> list[Alert]:
     """Return the first `LISTED` alerts."""
-    found: list[Alert] = []
     alerts: Iterator[Alert] = run.events("alerts", AlertRaised, ProcessingFailed)
-    for alert in alerts:
-        _append_limited(found, alert)
-    return found
+    return list(islice(alerts, LISTED))
 
 
 def read_commands(run: RunDir) -> list[Command]:
     """Return the operators' first `LISTED` commands."""
-    found: list[Command] = []
-    commands: Iterator[Command] = run.events(JOURNAL, *COMMANDS)
-    for command in commands:
-        _append_limited(found, command)
-    return found
+    return list(islice(run.events(JOURNAL, *COMMANDS), LISTED))
 
 
 def _count(counts: dict[str, int], name: str) -> None:

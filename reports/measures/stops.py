@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from quorum.agents.rules.money import ZERO, exact
+from quorum.reports.resting import level_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 
@@ -22,7 +23,7 @@ class StopCosts(NamedTuple):
     """Part of `cost` that the venue's slippage caused, computed from the fill price."""
 
 
-class StopLedger:
+class StopFills:
     """Compares each fill of a stop with its trigger. Fills come in order, an entry's before those of its stop."""
 
     def __init__(self, book: Book) -> None:
@@ -52,13 +53,7 @@ class StopLedger:
 
     def trigger(self, order: OrderRequested) -> Decimal | None:
         """Return the trigger of a stop or target. A distance is measured from the first fill of its entry."""
-        if order.trigger_price is not None or order.trigger_distance is None:
-            return order.trigger_price
-        entered = self._entered.get(order.protects)
-        if entered is None:
-            return None
-        is_below = (order.side == "sell") == (order.order_type == "stop")
-        return entered - order.trigger_distance if is_below else entered + order.trigger_distance
+        return level_of(order, self._entered.get(order.protects)) if order.trigger_distance else order.trigger_price
 
     def total(self) -> StopCosts:
         """Return the totals so far."""

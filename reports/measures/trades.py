@@ -1,11 +1,12 @@
 """Fills with their reasons, and the round trips that they form: from flat to flat in one instrument.
 
 Built from `PositionChanged` (the book's own accounting) and the `OrderFilled` that caused it. Money is exact decimals.
-Positions are carried at average price, so partial exits stay in one round trip.
+The core's `OpenTrade` decides where a round trip ends, so breakers, similar trades and reports count the same ones.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import Literal, NamedTuple, get_args
@@ -13,8 +14,9 @@ from typing import Literal, NamedTuple, get_args
 import numpy as np
 
 from quorum.agents.frame import Floats
+from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.rules.money import ZERO, exact
-from quorum.reports.measures.stops import StopCosts, StopLedger
+from quorum.reports.measures.stops import StopCosts, StopFills
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -193,7 +195,7 @@ class _Building:
         )
 
 
-class Ledger:
+class Trading:
     """Builds round trips and totals from fills, one at a time."""
 
     def __init__(self, book: Book) -> None:
@@ -203,14 +205,15 @@ class Ledger:
         self.positions: dict[str, PositionChanged] = {}
         """The latest position, by instrument."""
         self.fills = self.maker_fills = 0
-        self.stops = StopLedger(book)
+        self.stops = StopFills(book)
         self._multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
         self._building: dict[str, _Building] = {}
+        self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
         self._in_market_ns = 0
         self._in_market_since: int | None = None
 
     def add(self, fill: Fill) -> None:
-        """Add a fill. If it reverses a position, its fee is split by quantity between two round trips."""
+        """Add a fill. If it reverses a position, its fee belongs to the round trip that it ends."""
         event, position = fill.event, fill.position
         instrument, multiplier = position.instrument, self._multiplier[position.instrument]
         self.positions[instrument] = position
@@ -223,15 +226,14 @@ class Ledger:
         opposed = before and (before > 0) != (event.side == "buy")
         closing = min(abs(before), event.quantity) if opposed else ZERO
         if closing:
-            building = self._building[instrument]
-            building.reduce(event, closing, position.fee * closing / event.quantity, position.realised_pnl)
-            if not after or (after > 0) != (before > 0):
-                self.closed.append(self._building.pop(instrument).done(event.occurred_at, multiplier))
+            self._building[instrument].reduce(event, closing, position.fee, position.realised_pnl)
+        if self._trades[instrument].book(position) is not None:
+            self.closed.append(self._building.pop(instrument).done(event.occurred_at, multiplier))
         opening = event.quantity - closing
         if opening:
             if instrument not in self._building:
                 self._building[instrument] = _Building(fill, "long" if after > 0 else "short")
-            self._building[instrument].add(event, opening, position.fee * opening / event.quantity, abs(after))
+            self._building[instrument].add(event, opening, ZERO if closing else position.fee, abs(after))
         self._follow_market(event.occurred_at)
 
     def adjust(self, adjustment: Adjustment) -> None:
@@ -240,7 +242,7 @@ class Ledger:
         name, after, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
         self.funding += event.amount if isinstance(event, FundingPaid) else ZERO
-        building = self._building.get(name)
+        building, has_ended = self._building.get(name), self._trades[name].book(position) is not None
         if isinstance(event, FundingPaid) and (building is None or at < building.opened_at):
             for i in reversed(range(len(self.closed))):
                 trip = self.closed[i]
@@ -249,7 +251,7 @@ class Ledger:
                     return
         if building is not None:
             building.gross += position.realised_pnl
-            if not after or (after > 0) != (building.side == "long"):
+            if has_ended:
                 self.closed.append(self._building.pop(name).done(at, self._multiplier[name]))
         if after and name not in self._building:  # an executor's mistake, which has tripped a breaker
             building = self._building[name] = _Building(adjustment, "long" if after > 0 else "short")

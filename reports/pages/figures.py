@@ -53,7 +53,7 @@ class Listed(NamedTuple):
 
 def numbered_trades(results: Results) -> list[Listed]:
     """Return all round trips in order of opening, numbered from 1, with their reasons."""
-    trips = sorted([*results.ledger.closed, *results.ledger.open()], key=lambda t: (t.opened_at, t.instrument))
+    trips = sorted([*results.trading.closed, *results.trading.open()], key=lambda t: (t.opened_at, t.instrument))
     why = results.reasons.why
     return [
         Listed(n, trip, why(trip.entry_orders[0]), results.reasons.why_closed(trip.exit_orders))

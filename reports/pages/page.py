@@ -316,8 +316,8 @@ def _certainty(results: Results) -> Iterator[str]:
 
 def _costs(results: Results) -> str:
     """Return what the simulated exchange charged, and what the stops cost."""
-    venue, stops, currency = results.book.venue, results.ledger.stops.total(), results.summary.currency
-    maker = f"{venue.maker_bps:g} bps maker fee" if results.ledger.maker_fills else "no maker fills"
+    venue, stops, currency = results.book.venue, results.trading.stops.total(), results.summary.currency
+    maker = f"{venue.maker_bps:g} bps maker fee" if results.trading.maker_fills else "no maker fills"
     share = "any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume"
     text = (
         f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.slippage_bps:g} bps slippage,"
@@ -326,7 +326,7 @@ def _costs(results: Results) -> str:
     if not stops.fills:
         return text
     fills = "1 stop fill" if stops.fills == 1 else f"{stops.fills:,} stop fills"
-    if (kinds := results.ledger.stops.kinds).keys() != {"stop"}:
+    if (kinds := results.trading.stops.kinds).keys() != {"stop"}:
         fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"
     return (
         f"{text} {fills} cost {formats.number(stops.cost)} {currency} against the trigger:"

@@ -28,7 +28,7 @@ from quorum.reports.measures.markets.unmodeled import Noted, unmodeled
 from quorum.reports.measures.marks import Marks, Priced, curve_of, marks_of, marks_until
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.reports.measures.standstill import Stop, TradingWatch
-from quorum.reports.measures.trades import Adjustment, Fill, Ledger, iso, parse_iso, read_bookings
+from quorum.reports.measures.trades import Adjustment, Fill, Trading, iso, parse_iso, read_bookings
 from quorum.reports.pages.deciders import decided_by, of_failures
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
@@ -119,7 +119,7 @@ class Results(NamedTuple):
     """Value of buy and hold at the marks."""
     curve: Curve
     fills: list[Fill]
-    ledger: Ledger
+    trading: Trading
     reasons: Reasons
     """Reasons for every order that was filled."""
     signals: Signals
@@ -141,7 +141,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     reasons = Reasons.read(run, {position.order for position in run.events("portfolio", PositionChanged)})
     bookings = list(read_bookings(run, book, prices))
     fills = [each for each in bookings if isinstance(each, Fill)]
-    ledger = _ledger(book, bookings, reasons)
+    trading = _trading(book, bookings, reasons)
     instruments = tuple(instrument.id for instrument in book.instruments)
     held = buy_and_hold(marks.times, prices, instruments, float(book.cash), book.venue.taker_bps)
     curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
@@ -153,7 +153,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     questions = None if models is None else complete(signals.questions, models, measured)
     orders, traded_to = run.counts("orders").get("OrderRequested", 0), end if stopped_at is None else stopped_at
     count = marks_until(marks.times, traded_to)
-    activity = ledger.activity(marks.equity[:count], marks.gross_exposure[:count], orders, start, traded_to)
+    activity = trading.activity(marks.equity[:count], marks.gross_exposure[:count], orders, start, traded_to)
     summary = Summary(
         book=book.name,
         currency=book.currency,
@@ -177,7 +177,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
         ),
         stopped=watch.stop(start, end),
         derivatives=watch.derivatives.totals(book),
-        open_trades=len(ledger.open()),
+        open_trades=len(trading.open()),
         metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
         buy_and_hold=measure(CURVE_METRICS, held_curve),
         max_drawdown=_drawdown_span(marks),
@@ -188,7 +188,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
         timing=dict(sorted(facts.pop("timing", {}).items())),  # type: ignore[attr-defined] # the host passes a dict
         run=facts,
     )
-    return Results(run, book, prices, marks, held, curve, fills, ledger, reasons, signals, rulings, outcomes, summary)
+    return Results(run, book, prices, marks, held, curve, fills, trading, reasons, signals, rulings, outcomes, summary)
 
 
 def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
@@ -226,12 +226,12 @@ def _read_marks(run: RunDir, book: Book, prices: Prices, priced: Priced, started
     return marks_of(run.events("portfolio", EquityMarked, PositionChanged), book, first, priced, closes)
 
 
-def _ledger(book: Book, bookings: list[Fill | Adjustment], reasons: Reasons) -> Ledger:
-    ledger = Ledger(book)
+def _trading(book: Book, bookings: list[Fill | Adjustment], reasons: Reasons) -> Trading:
+    trading = Trading(book)
     for each in bookings:
         if isinstance(each, Fill):
-            ledger.add(each)
-            ledger.stops.add(each.event, reasons.orders.get(each.event.order))
+            trading.add(each)
+            trading.stops.add(each.event, reasons.orders.get(each.event.order))
         else:
-            ledger.adjust(each)
-    return ledger
+            trading.adjust(each)
+    return trading

@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 
 from quorum.agents.rules import seen
-from quorum.reports.measures.trades import Adjustment, Fill, Ledger
+from quorum.reports.measures.trades import Adjustment, Fill, Trading
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
 from tests.agents.answers import filled, proposal
@@ -40,7 +40,7 @@ def test_a_fee_in_the_coin_leaves_the_venues_balances_and_the_exit_sells_what_is
 
 def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> None:
     scene = order_scene()
-    orders, ledger = approve_entry(scene, "buy", "2"), Ledger(scene.desk.book)
+    orders, trading = approve_entry(scene, "buy", "2"), Trading(scene.desk.book)
     events: list[Booking] = [
         filled(orders["entry"], 100, fee="0.2"),
         adjusted(1, "-0.002", 100, orders["entry"].id),
@@ -52,13 +52,13 @@ def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> 
     for event in events:
         after = only(PositionChanged, scene.send(event))
         if isinstance(event, OrderFilled):
-            ledger.add(Fill(event, after, Decimal(0)))
+            trading.add(Fill(event, after, Decimal(0)))
         else:
-            ledger.adjust(Adjustment(event, after))
+            trading.adjust(Adjustment(event, after))
     assert cancels(scene.emitted) == {orders["stop"].id, orders["target"].id}
     assert "AlertRaised" not in kinds(scene.emitted)
-    assert [trip.net for trip in ledger.closed] == [after.cash - 100_000] == [-200 - 3 + Decimal("179.1") + 1]
-    assert not ledger.open()
+    assert [trip.net for trip in trading.closed] == [after.cash - 100_000] == [-200 - 3 + Decimal("179.1") + 1]
+    assert not trading.open()
 
 
 def test_an_adjustment_that_opens_a_position_halts_the_book() -> None:

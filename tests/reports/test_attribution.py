@@ -8,6 +8,7 @@ from fractions import Fraction
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 import quorum as api
 from quorum.replay.run import Run
@@ -27,10 +28,10 @@ BTC, HOUR = "BTC/USD@test", 60 * NS_PER_MIN
 
 
 def tables(
-    root: Path, steps: list[tuple[int, int]], slip: int = 0, fee: str = "0", gift: int = 0
+    root: Path, steps: list[tuple[int, int]], slip: int = 0, fee: str = "0", gift: int = 0, bps: float = 0.0
 ) -> dict[str, dict[str, Decimal]]:
     """Trade once an hour, given the price and the signed quantity. Return the rows that are not zero."""
-    run = FakeRun(root, book_of(BTC))
+    run = FakeRun(root, book_of(BTC, venue=replace(book_of(BTC).venue, slippage_bps=bps)))
     run.cash += gift
     for hour, (price, quantity) in enumerate(steps):
         at, sign = START + hour * HOUR, 1 if quantity > 0 else -1
@@ -75,12 +76,19 @@ def test_each_cause_has_its_own_row(steps: list[tuple[int, int]], expected: dict
 
 def test_costs_change_no_other_row(tmp_path: Path) -> None:
     found = tables(tmp_path, [(100, 2), (110, -2), (99, 0)], slip=1, fee="3")
-    assert found["source"] == {"timing": 20, "fees": -6, "slippage": -4}
+    assert found["source"] == {"timing": 20, "fees": -6, "delay": -4}
+
+
+def test_a_gap_in_the_books_favor_is_no_slippage(tmp_path: Path) -> None:
+    found = tables(tmp_path, [(106, 1), (106, 0)], slip=-5, bps=100.0)  # the market opens at 100, and 101 is paid
+    assert found["source"] == {"slippage": -1, "delay": 6}
 
 
 @pytest.mark.parametrize(("kind", "role", "trigger"), [("stop", "stop", 90), ("take_profit", "target", 110)])
-def test_stops_and_targets_slip_against_their_triggers(kind: str, role: str, trigger: int, tmp_path: Path) -> None:
-    run = FakeRun(tmp_path, book_of(BTC))
+def test_stops_and_targets_are_measured_against_their_triggers(
+    kind: str, role: str, trigger: int, tmp_path: Path
+) -> None:
+    run = FakeRun(tmp_path, book_of(BTC, venue=replace(book_of(BTC).venue, slippage_bps=0.0)))
     run.price(BTC, START, 100.0)
     entry = run.order(BTC, START, "buy", "1")
     run.fill(entry, START, "100")
@@ -91,15 +99,15 @@ def test_stops_and_targets_slip_against_their_triggers(kind: str, role: str, tri
     run.fill(order, START + HOUR, str(trigger - 2))
     run.write()
     parts = attribute(read_results(RunDir(tmp_path), {})).by["source"]
-    assert {part.name: part.pnl for part in parts if part.pnl} == {"timing": trigger - 100, "slippage": -2}
+    assert {part.name: part.pnl for part in parts if part.pnl} == {"timing": trigger - 100, "delay": -2}
 
 
 def test_an_add_a_partial_exit_and_a_reversal_that_stays_open(tmp_path: Path) -> None:
     found = tables(tmp_path, [(100, 1), (110, 1), (120, -1), (130, -2), (125, 0)], fee="2")
-    assert found["side"] == {"long": 33, "short": 4}
-    assert found["model"] == {"trend": Decimal("16.5"), "vader": Decimal("16.5"), "no vote": 4}
-    assert found["holding"] == {"1 to 4 h": 33, "still open": 4}
-    assert found["hour"] == {"00:00": 33, "03:00": 4}
+    assert found["side"] == {"long": 32, "short": 5}
+    assert found["model"] == {"trend": 16, "vader": 16, "no vote": 5}
+    assert found["holding"] == {"1 to 4 h": 32, "still open": 5}
+    assert found["hour"] == {"00:00": 32, "03:00": 5}
 
 
 def test_money_that_no_trade_explains_is_shown(tmp_path: Path) -> None:

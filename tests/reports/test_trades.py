@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.agents.memory.trip import OpenTrade
 from quorum.agents.pipeline import Desk
 from quorum.reports.measures.trades import iso
 from quorum.reports.pages.outputs import finish
@@ -53,7 +54,7 @@ def test_a_round_trip_runs_from_flat_to_flat(tmp_path: Path) -> None:
     session = Session(tmp_path)
     first, second = session.trade("buy", "2", "100", "1"), session.trade("buy", "2", "110", "1")
     third, fourth = session.trade("sell", "1", "120", "0.5"), session.trade("sell", "3", "130", "1.5")
-    (trip,) = session.read().ledger.closed
+    (trip,) = session.read().trading.closed
     assert (trip.side, trip.quantity, trip.fills) == ("long", Decimal(4), 4)
     assert (trip.entry_price, trip.exit_price) == (Decimal(105), Decimal("127.5"))
     assert (trip.gross, trip.fees, trip.net) == (Decimal(90), Decimal(4), Decimal(86))
@@ -65,19 +66,21 @@ def test_a_short_position_profits_from_a_falling_price(tmp_path: Path) -> None:
     session = Session(tmp_path)
     session.trade("sell", "2", "100", "1")
     session.trade("buy", "2", "90", "1")
-    (trip,) = session.read().ledger.closed
+    (trip,) = session.read().trading.closed
     assert (trip.side, trip.gross, trip.net) == ("short", Decimal(20), Decimal(18))
 
 
-def test_a_fill_that_reverses_a_position_splits_its_fee(tmp_path: Path) -> None:
+def test_a_fill_that_reverses_a_position_pays_its_fee_in_the_trip_that_it_ends(tmp_path: Path) -> None:
     session = Session(tmp_path)
     session.trade("buy", "1", "100", "1")
     session.trade("sell", "4", "110", "4")
     results = session.read()
-    (closed,), (still,) = results.ledger.closed, results.ledger.open()
-    assert (closed.side, closed.gross, closed.fees) == ("long", Decimal(10), Decimal(2))
-    assert (still.side, still.quantity, still.fees) == ("short", Decimal(3), Decimal(3))
+    (closed,), (still,) = results.trading.closed, results.trading.open()
+    assert (closed.side, closed.gross, closed.fees) == ("long", Decimal(10), Decimal(5))
+    assert (still.side, still.quantity, still.fees) == ("short", Decimal(3), Decimal(0))
     assert still.closed_at is None
+    core = OpenTrade()
+    assert [core.book(fill.position) for fill in results.fills] == [None, closed.net]
     assert results.summary.open_trades == 1
     assert results.summary.metrics["trades"] == 1
 
@@ -88,8 +91,8 @@ def test_round_trips_csv_gives_a_net_result_only_to_closed_trips(tmp_path: Path)
     session.read()
     closed, still = session.rows("round_trips.csv")
     names = "number side holding_s quantity entry_price exit_price gross_pnl fees net_pnl return_pct".split()
-    assert ",".join(closed[name] for name in names) == "1,long,60,1,300,310,10,2,8,2.66666666666667"
-    assert ",".join(still[name] for name in names) == "2,short,,3,310,,0,3,,"
+    assert ",".join(closed[name] for name in names) == "1,long,60,1,300,310,10,5,5,1.66666666666667"
+    assert ",".join(still[name] for name in names) == "2,short,,3,310,,0,0,,"
     assert (closed["entry_order_ids"], closed["exit_order_ids"]) == (entry, reversal)
     assert (still["opened_at"], still["closed_at"]) == (closed["closed_at"], "")
 
@@ -108,7 +111,7 @@ def test_round_trips_are_separate_for_each_instrument(tmp_path: Path) -> None:
     session.trade("sell", "1", "100", instrument=ETH)
     session.trade("sell", "1", "101")
     session.trade("buy", "1", "102", instrument=ETH)
-    nets = {trip.instrument: trip.net for trip in session.read().ledger.closed}
+    nets = {trip.instrument: trip.net for trip in session.read().trading.closed}
     assert nets == {BTC: Decimal(1), ETH: Decimal(-2)}
 
 
@@ -135,8 +138,8 @@ def test_round_trips_add_up_to_the_books_totals(
     session = Session(tmp_path_factory.mktemp("run"))
     for side, quantity, price in orders:
         session.trade(side, str(quantity), str(price), "0.7")
-    ledger = session.read().ledger
-    trips = [*ledger.closed, *ledger.open()]
+    trading = session.read().trading
+    trips = [*trading.closed, *trading.open()]
     assert sum(trip.gross for trip in trips) == pytest.approx(session.run.realised, abs=Decimal("1e-6"))
     assert sum(trip.fees for trip in trips) == pytest.approx(session.run.fees, abs=Decimal("1e-20"))
     assert sum(trip.fills for trip in trips) == len(orders) + sum(  # a reversing fill belongs to two
@@ -227,7 +230,7 @@ def test_csv_cells_never_start_a_formula_or_break_a_line(tmp_path: Path) -> None
     finish(root, {}, report=False)
     with (root / "trades.csv").open(encoding="utf-8", newline="") as file:
         rows = list(csv.reader(file))
-    assert len(rows) == 1 + results.ledger.fills
+    assert len(rows) == 1 + results.trading.fills
     assert len((root / "trades.csv").read_text(encoding="utf-8").splitlines()) == len(rows)
     assert any(HOSTILE[:20] in row[8] for row in rows)
     assert all(row[8][:1] not in "=+-@" for row in rows[1:])

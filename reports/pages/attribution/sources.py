@@ -23,13 +23,19 @@ def sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> di
     """Return the parts of `profit`, the result of `trips`. A cost is negative."""
     multiplier = {instrument.id: instrument.multiplier for instrument in results.book.instruments}
     intended: dict[str, Decimal] = {}
-    slippage = ZERO
+    shortfall = slippage = ZERO
     for fill, position, _ in results.fills:
         price = _intended_price(results, fill)
         intended.setdefault(fill.order, price)
         bought = fill.quantity if fill.side == "buy" else -fill.quantity
-        slippage += bought * (price - fill.price) * multiplier[position.instrument]
-    costs = {"fees": -results.ledger.fees, "slippage": slippage, "funding": -results.ledger.funding}
+        shortfall += bought * (price - fill.price) * multiplier[position.instrument]
+        slippage += bought * (_market_price(results, fill) - fill.price) * multiplier[position.instrument]
+    costs = {
+        "fees": -results.trading.fees,
+        "slippage": slippage,
+        "delay": shortfall - slippage,
+        "funding": -results.trading.funding,
+    }
 
     drift = {name: _Drift(*sampled) for name, sampled in results.prices.items()}
     sizes = expected = returned = ZERO
@@ -55,20 +61,29 @@ def sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> di
 def last_price(results: Results, trip: RoundTrip) -> Decimal:
     """Return the price at which an open round trip is valued: the last one, or its cost if there is none."""
     sampled = results.prices.get(trip.instrument)
-    return exact(float(sampled[1][-1])) if sampled else results.ledger.positions[trip.instrument].average_price
+    return exact(float(sampled[1][-1])) if sampled else results.trading.positions[trip.instrument].average_price
 
 
 def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
-    """Return a fill's price without slippage: its trigger, or the price at its approval. A maker gets its own price."""
+    """Return the price that a fill aimed at: its trigger, or the price at its approval. A maker gets its own price."""
     order = results.reasons.orders.get(fill.order)
     if order is None or fill.liquidity == "maker":
         return fill.price
-    if trigger := results.ledger.stops.trigger(order):
+    if trigger := results.trading.stops.trigger(order):
         return trigger
     approval = results.reasons.approvals.get(order.approval)
     if approval and (approval.instrument, approval.side) == (order.instrument, order.side):
         return approval.price or fill.price
     return fill.price
+
+
+def _market_price(results: Results, fill: OrderFilled) -> Decimal:
+    """Return a fill's price without `venue.slippage_bps`. Limit orders have no slippage."""
+    order = results.reasons.orders.get(fill.order)
+    if order is None or order.order_type == "limit" or fill.liquidity == "maker":
+        return fill.price
+    slip = exact(results.book.venue.slippage_bps) / 10_000
+    return fill.price / (1 + slip if fill.side == "buy" else 1 - slip)
 
 
 class _Drift:

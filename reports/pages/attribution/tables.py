@@ -48,7 +48,7 @@ class Attribution(msgspec.Struct, frozen=True):
 def attribute(results: Results) -> Attribution:
     """Split the change in equity. If the round trips do not account for all of it, the rest gets its own row."""
     with localcontext(CONTEXT):
-        trips = [*results.ledger.closed, *results.ledger.open()]
+        trips = [*results.trading.closed, *results.trading.open()]
         pnls = [trip.net if trip.closed_at is not None else trip.net + _unrealised(results, trip) for trip in trips]
         profit = (exact(results.summary.end_equity) - results.book.cash).quantize(CENT)
         by = {"source": _rounded(sources(results, trips, total(pnls)), {}, profit)}
@@ -57,7 +57,7 @@ def attribute(results: Results) -> Attribution:
 
 
 def _unrealised(results: Results, trip: RoundTrip) -> Decimal:
-    held = results.ledger.positions[trip.instrument]
+    held = results.trading.positions[trip.instrument]
     multiplier = next(each.multiplier for each in results.book.instruments if each.id == trip.instrument)
     return held.quantity * (last_price(results, trip) - held.average_price) * multiplier
 
@@ -85,7 +85,7 @@ def _notes(by: Mapping[str, Sequence[Part]]) -> Iterator[str]:
     yield (
         "Market: what the same trades would earn at random times, all at one size. Timing: what the real entries and"
         " exits added. Sizing: what the real sizes, adds and partial exits added. Fees, slippage and funding are the"
-        " costs."
+        " costs. Delay: how far prices moved between a decision or a trigger and its fill, such as overnight."
     )
     yield (
         "Groups are after costs, with open positions at the last price. Some group always does best by chance, so test"

@@ -9,11 +9,11 @@ from fastapi import APIRouter, Depends, Path, Query
 
 from quorum.api.routes.overview import Health, health_of
 from quorum.api.wire import Json, Served, returns
+from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
+from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.state import BookState
-from quorum.reports.timeline.causes import Chain, Entry, chain_of, entry_of
 from quorum.reports.timeline.chart import Chart, chart_of
 from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.why_not import WhyNot, why_not
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

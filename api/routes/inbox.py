@@ -13,9 +13,9 @@ from fastapi import APIRouter, Query
 
 from quorum.agents.lessons.status import LESSON_EVENTS, lessons_in
 from quorum.api.wire import Json, Served, returns
+from quorum.reports.explain.causes import Entry
+from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import evidence
-from quorum.reports.timeline.causes import Entry
-from quorum.reports.timeline.describe import describe
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed

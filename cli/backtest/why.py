@@ -58,21 +58,22 @@ def why(
         refuse_options(ctx, "an id", "at", "since", "each", "overrides")
         _explain_id(ctx, target, *_place(run, lake, live, cassette, archive), run, as_json)
         return
-    from quorum.cli.backtest.why_not import answer, lines
+    from quorum.cli.backtest.why_not import answer
+    from quorum.reports.explain.text import why_not_lines
     from quorum.storage.span import parse_span
 
     refuse_options(ctx, "a book", "cassette")
     found = answer(target, *parse_span(since, at, ("--from", "--at")), archive, overrides, each=each)
-    _write(found, as_json, lines(found))
+    _write(found, as_json, why_not_lines(found))
 
 
 def _explain_id(
     ctx: typer.Context, prefix: str, place: Finder, archives: list[Path | str], run: Path | None, as_json: bool
 ) -> None:
     """Explain the order or the verdict with this id. Only a run has what explains an order."""
-    from quorum.cli.backtest.why_text import order_lines, verdict_lines
     from quorum.reports.explain.evidence import explain
-    from quorum.reports.explain.why import order_or_verdict, why_verdict
+    from quorum.reports.explain.text import order_lines, verdict_lines
+    from quorum.reports.explain.verdict import order_or_verdict, why_verdict
     from quorum.schemas.events.execution import OrderRequested
 
     event = order_or_verdict(place, prefix) if run else None
@@ -88,13 +89,15 @@ def _explain_id(
 
 
 def _write(found: msgspec.Struct, as_json: bool, lines: Iterator[str]) -> None:
+    from quorum.formats import NARROW
     from quorum.schemas.codec import encode
+    from quorum.streams.monitoring.logs import printable
 
     if as_json:
         sys.stdout.write(encode(found).decode() + "\n")
         return
     for line in lines:
-        sys.stdout.write(line + "\n")
+        sys.stdout.write(printable(line.replace(NARROW, " ")) + "\n")
 
 
 def _run(run: Path) -> Path:

@@ -1,9 +1,8 @@
-"""Finds the log that `quorum why BOOK` reads, and puts its answer into lines."""
+"""Finds the log that `quorum why BOOK` reads, and returns the answer."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -11,10 +10,9 @@ from tempfile import TemporaryDirectory
 import typer
 
 from quorum.formats import moment
-from quorum.reports.timeline.misses import Miss
+from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.why_not import WhyNot, why_not
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, BookError, QuorumError
 from quorum.storage.rundir import BOOK
@@ -81,36 +79,3 @@ def _followed(name: str, since: int) -> Timeline:
     if state in ("behind", "no worker", "no venue"):
         timeline.caveats.insert(0, f"The book cannot trade now, because its state is “{state}”; see `quorum status`.")
     return timeline
-
-
-def lines(found: WhyNot) -> Iterator[str]:
-    """Yield the obstacles at the moment, then the misses before it."""
-    yield f"At {moment(found.at)} UTC (journal entry {found.seq:,}):"
-    for instrument, obstacles in found.instruments.items():
-        yield f"  {instrument}"
-        for each in obstacles:
-            yield f"    {each.stage}: {_one_line(each.sentence)}{f' [{each.setting}]' if each.setting else ''}"
-    since = f"since {moment(found.since)} UTC"
-    yield ""
-    yield f"Misses {since}, the nearest first:" if found.misses else f"The log shows no refusal or near vote {since}."
-    for miss in found.misses:
-        yield from _miss_lines(miss)
-    if found.caveats:
-        yield ""
-    yield from (f"Note: {_one_line(caveat)}" for caveat in found.caveats)
-
-
-def _miss_lines(miss: Miss) -> Iterator[str]:
-    off = "" if miss.off_pct is None else f", {miss.off_pct:,.1f} % off"
-    yield f"  {moment(miss.at)}{off}{f', and {miss.count - 1:,} more like it' if miss.count > 1 else ''}"
-    yield f"    {_one_line(miss.sentence)}"
-    for lack in miss.shortfalls:
-        limit = f"{lack.limit} is {lack.limit_value}" if lack.limit_value else lack.limit
-        facts = ", ".join(filter(None, (limit, lack.value and f"found {lack.value}")))
-        yield "    " + _one_line(f"{facts}: needed {lack.needed}" if facts else f"needed {lack.needed}")
-    yield from (f"      {trade}" for trade in miss.similar)
-
-
-def _one_line(text: str) -> str:
-    """Join the lines of a text, so that a reason cannot pass for a line of the answer."""
-    return " ".join(text.split())

@@ -14,8 +14,8 @@ from quorum.agents.lessons.status import LessonEvent, lessons_in
 from quorum.cli.lessons.sources import History
 from quorum.console import Console
 from quorum.formats import day
+from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
-from quorum.reports.timeline.describe import describe
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.lessons import name_of
 

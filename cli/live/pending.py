@@ -152,8 +152,8 @@ def _run_history(folder: Path, *, is_required: bool) -> History | None:
 
 def _undecided_texts(folder: Path) -> list[NewsFlagged]:
     """Return the texts of a run that nobody decided. Raises ArchiveError if the folder contains no run."""
-    from quorum.storage.rundir import RunDir
     from quorum.reports.projection import Projection
+    from quorum.storage.rundir import RunDir
 
     projection = Projection()
     for event in RunDir(folder).events("signals", NewsFlagged, NewsVetted, NewsDiscarded):

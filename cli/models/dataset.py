@@ -11,7 +11,7 @@ import typer
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
-    from quorum.reports.explain.dataset import Manifest
+    from quorum.reports.dataset import Manifest
 
 DEFAULT_SHARE = 0.1
 
@@ -45,7 +45,7 @@ def export(
 
     Example: quorum models dataset runs/btc --out data/btc --format openai --only correct
     """
-    from quorum.reports.explain.dataset import export as write
+    from quorum.reports.dataset import export as write
     from quorum.storage.span import parse_time
 
     if share is not None and split_at is not None:
@@ -57,7 +57,7 @@ def export(
 
 def _print(manifest: Manifest) -> None:
     """Print the number of lines per file, model and label."""
-    from quorum.reports.explain.dataset import LABELS
+    from quorum.reports.dataset import LABELS
 
     sys.stdout.write(f"{'file':<17} {'model':<20}" + "".join(f"{label:>12}" for label in LABELS) + f"{'lines':>9}\n")
     for file in manifest.files:

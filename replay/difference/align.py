@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from quorum.reports.explain.describe import describe
 from quorum.reports.pages.compare import shown
-from quorum.reports.timeline.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.topics import EVENT_TYPES
 

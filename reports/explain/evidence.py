@@ -12,6 +12,7 @@ from typing import get_args
 
 import msgspec
 
+from quorum.reports.explain.describe import describe_vote, one_line
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
 from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, forced_by
@@ -174,21 +175,15 @@ class Reasons:
         words = role + self.why(order_id)
         if votes:
             words += " | " + "; ".join(self._describe_vote(vote) for vote in votes)
-        return _one_line(words), tuple(vote.verdict for vote in votes if vote.verdict)
+        return one_line(words), tuple(vote.verdict for vote in votes if vote.verdict)
 
     def _describe_vote(self, vote: Vote) -> str:
         answer = self.answers.get(vote.verdict)
-        if isinstance(answer, VerdictGiven):
-            reasoning = shorten(answer.reasoning, SHORT_REASONING_CHARS)
-            return f"{vote.model} {vote.action} {vote.confidence:.2f}" + (f" ({reasoning})" if reasoning else "")
-        return f"{vote.model} did not answer ({vote.failure or 'no verdict before the deadline'})"
-
-
-def _one_line(text: str) -> str:
-    return " ".join(text.split())
+        reasoning = shorten(answer.reasoning, SHORT_REASONING_CHARS) if isinstance(answer, VerdictGiven) else ""
+        return describe_vote(vote) + (f" ({reasoning})" if reasoning else "")
 
 
 def shorten(text: str, limit: int) -> str:
     """Shorten a text to one line of at most `limit` characters."""
-    line = _one_line(text)
+    line = one_line(text)
     return line if len(line) <= limit else line[: limit - 1].rstrip() + "…"

@@ -1,1 +1,1 @@
-"""Measures of a finished run: its performance, its costs, and why it did not trade."""
+"""Measures of a finished run: its performance, its costs, and its caveats."""

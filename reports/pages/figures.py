@@ -13,11 +13,11 @@ import numpy as np
 
 from quorum.agents.frame import Floats, Ints
 from quorum.formats import percent, price, short_id, signed, span
+from quorum.reports.explain.describe import describe
 from quorum.reports.measures.calibration import Calibration
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.trades import RoundTrip
 from quorum.reports.pages.results import Results
-from quorum.reports.timeline.describe import describe
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 

@@ -9,7 +9,7 @@ import msgspec
 from quorum.agents.rollout.agent import successor_of
 from quorum.agents.rollout.record import TrackRecord, accuracy_of
 from quorum.formats import moment
-from quorum.reports.timeline.describe import STAGES, describe
+from quorum.reports.explain.describe import STAGES, describe
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Stage, Standing
 from quorum.schemas.topics import TOPIC_OF

@@ -11,6 +11,7 @@ from typing import Any
 import pyarrow as pa
 
 from quorum.agents.rules.money import plain
+from quorum.reports.explain.describe import one_line
 from quorum.reports.measures.trades import iso
 from quorum.reports.pages.figures import numbered_trades
 from quorum.reports.pages.results import Results
@@ -108,7 +109,7 @@ def _rounded(quotient: Decimal) -> Decimal:
 
 def inert(text: str) -> str:
     """Return a text on one line, quoted if a spreadsheet would run it as a formula."""
-    line = " ".join(text.split())
+    line = one_line(text)
     return f"'{line}" if line.startswith(("=", "+", "-", "@")) else line
 
 

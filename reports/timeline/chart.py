@@ -8,8 +8,8 @@ from decimal import Decimal
 import msgspec
 import numpy as np
 
+from quorum.reports.explain.describe import describe
 from quorum.reports.resting import level_of
-from quorum.reports.timeline.describe import describe
 from quorum.reports.timeline.market import Candles
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import NS_PER_S, Event

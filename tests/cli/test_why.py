@@ -126,7 +126,7 @@ def test_why_verdict_shows_prompt_calls_citations_and_outcome(run: Path) -> None
         f"cited {request.prompt[1].cites}\n  BarClosed, observed",  # type: ignore[union-attr]
         f"cited {request.prompt[-1].cites}\n  ",  # type: ignore[union-attr]
         "  this verdict was counted\n",
-        ": the price moved ",
+        " moved ",
     ):
         assert words in result.out, words
     assert result.out.count("is the prompt above") == 2
@@ -234,7 +234,10 @@ def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
     order = fake.order("A@x", START, "buy", "1", consensus=vote.id)
     out = quorum("why", order.id, "--run", fake.write()).out
     assert "prompt v2\n" in out
-    assert "  BUY by 2 of 3, confidence 0.7\n  vader: BUY 0.8\n  textblob: BUY 0.6\n  trend: none (timeout)\n" in out
+    assert (
+        "  2 of 3 models say BUY A@x (0.70)\n  vader BUY 0.80\n  textblob BUY 0.60\n  trend did not answer (timeout)\n"
+        in out
+    )
     assert "  up\\x1b[2J\n" in out
 
 

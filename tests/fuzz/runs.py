@@ -18,10 +18,10 @@ from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.reports.explain.dataset import read_examples
+from quorum.reports.dataset import read_examples
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.finding import RunFinder
-from quorum.reports.explain.why import order_or_verdict, why_verdict
+from quorum.reports.explain.verdict import order_or_verdict, why_verdict
 from quorum.reports.measures.calibration import calibrations
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError

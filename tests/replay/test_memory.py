@@ -11,13 +11,13 @@ import pytest
 
 from benchmarks.stubmodel import StubModel, stub_model
 from quorum.cli.backtest import why_not
-from quorum.cli.backtest.why_text import order_lines
 from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ask
 from quorum.replay.cassette.gateway import failed
 from quorum.replay.sweep import Sources, ask_models, sweep
 from quorum.reports.explain.evidence import explain
+from quorum.reports.explain.text import order_lines
 from quorum.reports.measures.outcome import Setting
 from quorum.schemas.book.book import AnalystSettings, StrategySettings
 from quorum.schemas.book.lessons import RagSettings

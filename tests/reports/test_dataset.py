@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from quorum.connectors.models.answers import parse
 from quorum.connectors.models.prompts import render, sent_sha256
-from quorum.reports.explain.dataset import FORMATS, LABELS, Example, answer_of, export, read_examples, split
+from quorum.reports.dataset import FORMATS, LABELS, Example, answer_of, export, read_examples, split
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured

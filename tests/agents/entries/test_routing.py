@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from quorum.agents.rules.changes import change_refusal
 from quorum.agents.running import held_by
-from quorum.reports.timeline.describe import describe
+from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.errors import BookError

@@ -13,7 +13,7 @@ import pytest
 from quorum.agents.risk.checks.table import CHECKS, Rejects
 from quorum.agents.rules.margin import Holding, cushion
 from quorum.agents.rules.sizing import proposed_again
-from quorum.reports.timeline.describe import describe
+from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.agents.rollout.agent import successor_of
 from quorum.agents.rollout.record import Outcome, TrackRecord, margin_of, objection
 from quorum.agents.running import RunningBook
-from quorum.reports.timeline.describe import describe
+from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.parse import parse_book

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.rules.sizing import RECONSIDERED, When
-from quorum.reports.timeline.misses import NEEDS, Miss
+from quorum.reports.explain.misses import NEEDS, Miss
+from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.why_not import why_not
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, TradeRejected, Vote

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from quorum.agents.pipeline import Desk
 from quorum.api.trading.orders import order_of
+from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.why_not import why_not
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested
 from tests.agents.answers import filled

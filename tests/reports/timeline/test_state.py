@@ -8,12 +8,12 @@ from random import Random
 import pytest
 
 from quorum.agents.running import RunningBook
+from quorum.reports.explain.causes import chain_of
+from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline import timeline as module
-from quorum.reports.timeline.causes import chain_of
 from quorum.reports.timeline.chart import chart_of
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.why_not import why_not
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.events.lifecycle import BookChanged

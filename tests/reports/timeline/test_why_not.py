@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.reports.timeline.causes import chain_of
+from quorum.reports.explain.causes import chain_of
+from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.why_not import why_not
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.control import BookPaused, ClockTicked

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.rules.sizing import When, proposed_again
-from quorum.reports.timeline.describe import describe, describe_neighbour
+from quorum.reports.explain.describe import describe, describe_neighbour
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import Event

@@ -1,4 +1,4 @@
-"""Formats the explanation of a verdict or an order for a terminal, with outside text escaped."""
+"""Lays out explanations as lines. They contain outside text, so callers must escape them."""
 
 from __future__ import annotations
 
@@ -7,12 +7,19 @@ from collections.abc import Iterator
 import msgspec
 
 from quorum.formats import moment
+from quorum.reports.explain.describe import (
+    describe,
+    describe_check,
+    describe_neighbour,
+    describe_route,
+    describe_vote,
+    one_line,
+)
 from quorum.reports.explain.evidence import Answer, Evidence, Signal
-from quorum.reports.explain.why import Call, Cited, Why
-from quorum.reports.timeline.describe import describe, describe_check, describe_neighbour, describe_route
-from quorum.schemas.events.decisions import ConsensusReached, Vote
+from quorum.reports.explain.misses import Miss
+from quorum.reports.explain.verdict import Call, Cited, Why
+from quorum.reports.explain.why_not import WhyNot
 from quorum.schemas.events.verdicts import ModelCallEnded, TextPart, VerdictGiven
-from quorum.streams.monitoring.logs import printable
 
 INDENT = "  "
 _ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "v")
@@ -34,7 +41,7 @@ def verdict_lines(why: Why) -> Iterator[str]:
     yield from _block("vote", _vote_lines(why))
     yield from _block("outcome", _outcome_lines(why))
     if why.difference:
-        yield f"DIFFERENCE: {printable(why.difference)}"
+        yield f"DIFFERENCE: {why.difference}"
 
 
 def order_lines(evidence: Evidence) -> Iterator[str]:
@@ -60,9 +67,37 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
         yield from _block(f"{type(event).__name__} {event.id}", _fields(event))
 
 
+def why_not_lines(found: WhyNot) -> Iterator[str]:
+    """Yield the obstacles at the moment, then the misses before it."""
+    yield f"At {moment(found.at)} UTC (journal entry {found.seq:,}):"
+    for instrument, obstacles in found.instruments.items():
+        yield f"  {instrument}"
+        for each in obstacles:
+            yield f"    {each.stage}: {one_line(each.sentence)}{f' [{each.setting}]' if each.setting else ''}"
+    since = f"since {moment(found.since)} UTC"
+    yield ""
+    yield f"Misses {since}, the nearest first:" if found.misses else f"The log shows no refusal or near vote {since}."
+    for miss in found.misses:
+        yield from _miss_lines(miss)
+    if found.caveats:
+        yield ""
+    yield from (f"Note: {one_line(caveat)}" for caveat in found.caveats)
+
+
+def _miss_lines(miss: Miss) -> Iterator[str]:
+    off = "" if miss.off_pct is None else f", {miss.off_pct:,.1f} % off"
+    yield f"  {moment(miss.at)}{off}{f', and {miss.count - 1:,} more like it' if miss.count > 1 else ''}"
+    yield f"    {one_line(miss.sentence)}"
+    for lack in miss.shortfalls:
+        limit = f"{lack.limit} is {lack.limit_value}" if lack.limit_value else lack.limit
+        facts = ", ".join(filter(None, (limit, lack.value and f"found {lack.value}")))
+        yield "    " + one_line(f"{facts}: needed {lack.needed}" if facts else f"needed {lack.needed}")
+    yield from (f"      {trade}" for trade in miss.similar)
+
+
 def _block(title: str, lines: list[str]) -> Iterator[str]:
-    yield printable(title)
-    yield from (INDENT + printable(line) for line in lines)
+    yield title
+    yield from (INDENT + line for line in lines)
 
 
 def _answer_lines(verdict: Answer) -> list[str]:
@@ -150,18 +185,7 @@ def _vote_lines(why: Why) -> list[str]:
 
 
 def _signal_lines(signal: Signal) -> list[str]:
-    head = (
-        f"{signal.action} by {signal.agree} of {signal.of}, confidence {signal.confidence:g}"
-        if isinstance(signal, ConsensusReached)
-        else f"no vote: {signal.reason}"
-    )
-    return [head, *map(_vote_line, signal.votes)]
-
-
-def _vote_line(vote: Vote) -> str:
-    if vote.failure or not vote.verdict:
-        return f"{vote.model}: none ({vote.failure or 'no verdict before the deadline'})"
-    return f"{vote.model}: {vote.action} {vote.confidence:g}"
+    return [describe(signal), *map(describe_vote, signal.votes)]
 
 
 def _outcome_lines(why: Why) -> list[str]:
@@ -169,8 +193,7 @@ def _outcome_lines(why: Why) -> list[str]:
     if outcome is None:
         acts = isinstance(why.verdict, VerdictGiven) and why.verdict.action != "HOLD"
         return ["not measured: its horizon has not ended" if acts else "none: the verdict predicted no move"]
-    right = "right" if outcome.correct else "wrong"
-    return [f"{right}: the price moved {outcome.return_pct:+.4f} % in {outcome.horizon_ms / 60_000:g} min"]
+    return [describe(outcome)]
 
 
 def _fields(event: msgspec.Struct) -> list[str]:

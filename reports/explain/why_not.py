@@ -11,9 +11,9 @@ from quorum.agents.calendar import Calendar
 from quorum.agents.rules.sizing import When, proposed_again
 from quorum.agents.strategy import RETRY_S
 from quorum.formats import moment, span
+from quorum.reports.explain.describe import describe
+from quorum.reports.explain.misses import Miss, misses, setting_of
 from quorum.reports.state import BookState, InstrumentState
-from quorum.reports.timeline.describe import describe
-from quorum.reports.timeline.misses import Miss, misses, setting_of
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
@@ -136,7 +136,7 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
         adds = "adds only as `exits` says" if exits.add_every_atr or exits.follow_rule else "does not add to a position"
         sentence = f"The book is already {side} {abs(held.quantity):f}, and it {adds}."
         if _is_manual(timeline, timeline.get(held.position_event)):
-            sentence += " This is a manual trade, so the strategy stands aside until it is closed."
+            sentence += " This is a manual trade, so the strategy waits until it is closed."
         yield Obstacle("position", sentence, held.position_event)
 
 
@@ -198,13 +198,13 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
         if order.role == "entry" and last.observed_at > retried_by:
             manual = "A manual trade is not tried again. " if _is_manual(timeline, last) else ""
             yield _shown_by("venue", last, f"{manual}The strategy may wait up to an hour before its next entry.")
-    elif (_spends(order) or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
+    elif (_ends_signal(order) or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
         until = "the rule turns" if is_advisory else "the next vote"
         closed = f"The {order.purpose} closed the last position at {moment(last.observed_at)} UTC."
         yield Obstacle("position", f"{closed} The book stays off that side until {until}.", last.id)
 
 
-def _spends(order: OrderRequested) -> bool:
+def _ends_signal(order: OrderRequested) -> bool:
     return bool(order.protects) or order.exit_kind == "time_exit"
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from quorum.connectors.models.prompts import render
-from quorum.reports.timeline.describe import describe
+from quorum.reports.explain.describe import describe
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts

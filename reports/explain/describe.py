@@ -54,6 +54,11 @@ def describe(event: Event) -> str:
     return sentence if len(sentence) <= MAX_CHARS else f"{sentence[: MAX_CHARS - 1]}…"
 
 
+def one_line(text: str) -> str:
+    """Join the lines of a text, so that outside text cannot pass for a line of an answer."""
+    return " ".join(text.split())
+
+
 def _by_name(event: Event) -> str:
     """Describe an event by its type, which reads as a sentence: `BookPaused` becomes "Book paused by ann: lunch"."""
     name = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", type(event).__name__).capitalize()
@@ -69,8 +74,11 @@ def _words(name: str) -> str:
     return name.replace("_", " ")
 
 
-def _vote(vote: decisions.Vote) -> str:
-    said = f"{vote.action} {vote.confidence:.2f}" if takes_side(vote) else _words(vote.failure) or "abstains"
+def describe_vote(vote: decisions.Vote) -> str:
+    """Return how one voter was counted."""
+    if vote.failure or not vote.verdict:
+        return f"{vote.model} did not answer ({_words(vote.failure) or 'no verdict before the deadline'})"
+    said = f"{vote.action} {vote.confidence:.2f}" if takes_side(vote) else "abstains"
     return f"{vote.model} {said}"
 
 
@@ -183,7 +191,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"{e.agree} of {e.of} models say {e.action} {e.instrument} ({e.confidence:.2f})"
     ),
     decisions.ConsensusFailed: lambda e: (
-        f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]} ({', '.join(map(_vote, e.votes))})"
+        f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]} ({', '.join(map(describe_vote, e.votes))})"
     ),
     decisions.QuestionScreened: lambda e: f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked",
     rollout.CandidateScored: lambda e: f"{e.model} has {accuracy_of(e.standing)} in {e.standing.outcomes:,} outcomes",

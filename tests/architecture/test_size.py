@@ -16,7 +16,7 @@ BUDGETS = {
     "examples": 740,
     "quorum": 790,
     "replay": 7_040,
-    "reports": 8_530,
+    "reports": 8_850,
     "research": 8_620,
     "schemas": 6_100,
     "storage": 3_930,

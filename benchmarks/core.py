@@ -115,10 +115,10 @@ def measure(checkouts: list[Path], rounds: int) -> list[Figures]:
     for _ in range(rounds):
         for checkout, best in zip(checkouts, results, strict=True):
             for name, value in probe(checkout).items():
-                best[name] = value and min(value, best.get(name) or value)
+                best[name] = None if value is None else min(value, best.get(name) or value)
     for best in results:
         many, few = best["many_us"], best["few_us"]
-        best["scaling"] = many / few if many and few else None
+        best["scaling"] = None if many is None or few is None else many / few
     return results
 
 

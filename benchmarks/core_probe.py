@@ -30,7 +30,7 @@ from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.synthetic import walk
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.book.book import AnalystSettings, Book
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
@@ -53,7 +53,7 @@ EXAMPLE: dict[str, Any] = {
     "features": {"ema_fast": 60, "ema_slow": 240},
     "text": {"keys": ["BTC"]},
     "models": {name: {"kind": name} for name in VOTERS},
-    "analysts": {"models": VOTERS} | ({"prompt_version": "v2"} if hasattr(AnalystSettings, "prompt_version") else {}),
+    "analysts": {"models": VOTERS, "prompt_version": "v2"},
     "consensus": {"agree": 2, "min_confidence": 0.2, "disagreement_alert_min": 60},
     "strategy": {"mode": "consensus", "stop_atr": 10.0, "target_atr": 20.0},
     "risk": {"order_pct": 20.0, "max_exposure_pct": 50.0, "max_orders_per_day": 100},
@@ -220,7 +220,7 @@ def _parts(thing: object) -> Iterable[object]:
 
 def agents_held_by(holder: object) -> list[object]:
     """Return the agents that an object reaches without passing through another agent."""
-    seen, pending, found = {id(holder)}, [holder], []
+    seen, pending, found = {id(holder)}, [holder], list[object]()
     while pending:
         for part in _parts(pending.pop()):
             if id(part) not in seen:

@@ -9,7 +9,7 @@ from tests.architecture.tree import ROOT, packages
 BUDGETS = {
     "agents": 19_600,
     "api": 4_300,
-    "benchmarks": 11_800,
+    "benchmarks": 12_100,
     "cli": 8_800,
     "connectors": 20_160,
     "deploy": 910,

@@ -214,7 +214,12 @@ class Host:
 
     def _on_release(self, release: ReleaseRequested) -> None:
         if held := self._held.pop(release.instrument, None):
-            terms = {"key": release.instrument, "quantity": -held, "price": release.price, "order": release.id}
+            terms: dict[str, Any] = {
+                "key": release.instrument,
+                "quantity": -held,
+                "price": release.price,
+                "order": release.id,
+            }
             self._push(self._input(PositionAdjusted, release.id, reason="write_off", **terms), VENUE)
 
     # Voters and models
@@ -231,7 +236,7 @@ class Host:
         random = self._random(*question, seat if is_shared else request.model)
         [price] = [part.close for part in request.prompt if isinstance(part, PricePart)]
         delay_ms = random.choice((0, 200, 200, 5_000, 5_000, 50_000))
-        action = (self._random(*question) if random.random() < 0.8 else random).choice(ACTIONS)
+        action: str = (self._random(*question) if random.random() < 0.8 else random).choice(ACTIONS)
         has_failed = random.random() < 0.1
         if is_shared or request.model in SEATS:
             action, delay_ms, has_failed = self._foresight(request, price, is_shared=is_shared), 0, False

@@ -28,7 +28,11 @@ def test_a_reversal_is_an_exit_plus_an_entry_sized_as_from_flat(held: str, targe
     assert close.side == entry.side == CLOSING[held]
     assert close.proposal == entry.proposal
     assert (close.reduce_only, close.quantity, close.max_notional) == (True, Decimal(100), None)
-    assert (entry.reduce_only, entry.quantity, [clamp.limit for clamp in entry.clamps]) == (False, 70, ["conviction"])
+    assert (entry.reduce_only, entry.quantity, [clamp.limit for clamp in entry.clamps]) == (
+        False,
+        Decimal(70),
+        ["conviction"],
+    )
     orders = orders_in(answers)
     assert (orders["exit"].reduce_only, orders["entry"].reduce_only) == (True, False)
     assert scene.desk.orders.state.heading[0] == (1 if target == "long" else -1)

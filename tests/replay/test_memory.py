@@ -17,7 +17,7 @@ from quorum.replay.cassette import ask
 from quorum.replay.cassette.gateway import failed
 from quorum.replay.sweep import Sources, ask_models, sweep
 from quorum.reports.explain.evidence import explain
-from quorum.reports.explain.text import order_lines
+from quorum.reports.explain.text import order_lines, why_not_lines
 from quorum.reports.measures.outcome import Setting
 from quorum.schemas.book.book import AnalystSettings, StrategySettings
 from quorum.schemas.book.lessons import RagSettings
@@ -56,7 +56,7 @@ def test_cutting_off_the_future_changes_nothing_that_was_recalled(tmp_path: Path
         replay(rules, tmp_path, "cut", cassette=None, end_ns=last.observed_at + 1)
         assert list(RunDir(tmp_path / "cut").events("risk-decisions", TradesRecalled)) == whole[: whole.index(last) + 1]
     audit(tmp_path / "whole")
-    refusals = "\n".join(why_not.lines(why_not.answer(str(tmp_path / "whole"), None, None, None, None, each=False)))
+    refusals = "\n".join(why_not_lines(why_not.answer(str(tmp_path / "whole"), None, None, None, None, each=False)))
     assert "rag.min_weighted_win_rate is 0.1" in refusals
     assert refusals.count("similarity") >= 3
     *_, entry = (order for order in run.events("orders", OrderRequested) if order.role == "entry")

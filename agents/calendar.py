@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.agents.series.zones import DAY_S, HOUR_S, ZONES, to_local
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import day_of
 from quorum.schemas.book.risk import WEEKDAYS, TradingHours
 from quorum.schemas.fields import LATEST_NS
+from quorum.schemas.zones import DAY_S, HOUR_S, to_utc
 
 THURSDAY = 3
 """Weekday of 1970-01-01."""
@@ -22,7 +22,7 @@ class Calendar:
 
     def __init__(self, hours: TradingHours) -> None:
         """Convert dates to days since 1970, and times to seconds since the trading day's midnight."""
-        self._zone = ZONES[hours.zone]
+        self._zone = hours.zone
         self._weekdays = [name in hours.days for name in WEEKDAYS]
         spans = (map(_seconds, session.split("-")) for session in hours.sessions)
         self._spans = sorted((start if start < end else start - DAY_S, end) for start, end in spans)
@@ -62,9 +62,7 @@ class Calendar:
         for day, offset_s in reversed(self._offsets):
             if local_s >= day * DAY_S:
                 return (local_s - offset_s) * NS_PER_S
-        offset_s = self._zone.winter_offset_h * HOUR_S
-        summer = local_s - offset_s - HOUR_S
-        return (summer if to_local(summer, offset_s, self._zone.saving) == local_s else summer + HOUR_S) * NS_PER_S
+        return to_utc(self._zone, local_s) * NS_PER_S
 
 
 def calendars(book: Book) -> list[Calendar | None]:

@@ -122,7 +122,7 @@ def quorum_rate(kafka: Kafka, events: int, book: Path) -> float:
     worker = ["-m", "quorum.cli", "ops", "worker"]
     name = load_book(book).name
     request_changes(kafka, [load_book(book)], "benchmark")
-    with running(kafka, [*worker, "sequencer", "--from", "earliest"], [*worker, "desk", "--from", "earliest"]):
+    with running(kafka, [*worker, "sequencer", "--from", "earliest"], [*worker, "desk"]):
         places = [TopicPartition(kafka.name("progress"), partition_of(name), 0)]
         points = follow(kafka, places, events, lambda _count, message: _seq(message.value()))
     return rate(points, events)
@@ -158,9 +158,9 @@ def follow(
 def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float) -> Latencies:
     """Send load at a steady rate, with bars in between that each cause an order, and measure."""
     worker = ["-m", "quorum.cli", "ops", "worker"]
-    start = ["--from", "earliest"]
+    start = {"sequencer": ["--from", "earliest"]}
     request_changes(kafka, [load_book(book)], "benchmark")
-    with running(kafka, *([*worker, role, *start] for role in ROLES)) as pids:
+    with running(kafka, *([*worker, role, *start.get(role, [])] for role in ROLES)) as pids:
         _warm_up(kafka, book)
         place = TopicPartition(kafka.name("orders"), partition_of(load_book(book).name), OFFSET_END)
         consumer = Consumer(kafka.consumer("bench"))

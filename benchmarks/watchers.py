@@ -131,7 +131,9 @@ async def watch(crowd: Crowd, port: int, seconds: float, *pids: int) -> Phase:
 def run(kafka: Kafka, crowd: Crowd, seconds: float) -> dict[str, Phase]:
     """Run the book, and return the three phases. The desk's CPU time comes first in each."""
     roles = ("desk", "sequencer", "executor", "gateway")
-    workers = ([*QUORUM, "ops", "worker", role, "--from", "earliest"] for role in roles)
+    workers = (
+        [*QUORUM, "ops", "worker", role, *(["--from", "earliest"] if role == "sequencer" else [])] for role in roles
+    )
     with running(kafka, *workers, ["-m", "benchmarks.watchers_load"]) as (desk, *_):
         for topic in (each for each in TOPICS if each.name in ("paper-fills", "verdicts")):  # until every worker is up
             places = [TopicPartition(kafka.name(topic.name), n, 0) for n in range(topic.partitions)]

@@ -1,7 +1,11 @@
-"""Reads how long an HTTP service asks its client to wait. It needs no HTTP library, so every extra can use it."""
+"""The retry policy: exponential backoff with jitter, and never sooner than the other side has asked.
+
+These functions only compute waits. Their callers sleep, so tests and simulations can supply clock and randomness.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
@@ -9,29 +13,36 @@ from email.utils import parsedate_to_datetime
 from quorum.schemas.base import NS_PER_S
 
 _LONGEST_WAIT_S = 86_400.0
+_MAX_DOUBLINGS = 32
+_NUMBER = re.compile(r"[0-9]+(\.[0-9]+)?")
 
 
-def retry_delay_s(headers: Mapping[str, str], now_ns: int) -> float:
-    """Return the wait that a service asks for with Retry-After or x-rate-limit-reset, in seconds; 0 if it asks for
-    none.
+def backoff_s(failures: int, first_s: float, longest_s: float, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
+    """Return the wait after this many failures in a row: `first_s`, doubled each time up to `longest_s`.
 
-    `headers` are a response's, with case-insensitive names.
+    A random `draw` from 0 to 1 shortens it by up to half. It is never less than `asked_s`.
     """
-    after, reset = headers.get("Retry-After", "").strip(), headers.get("x-rate-limit-reset", "").strip()
-    if after.isascii() and after.isdigit():
-        wait_s = float(after)
-    elif after:
-        wait_s = _seconds_until(after, now_ns)
-    elif reset.isascii() and reset.isdigit():
-        wait_s = int(reset) - now_ns / NS_PER_S
+    wait_s = min(first_s * (1 << min(failures - 1, _MAX_DOUBLINGS)), longest_s)
+    return max(wait_s * (1 + draw) / 2, asked_s)
+
+
+def retry_delay_s(headers: Mapping[str, str], now_ns: int, *, or_reset: bool = False) -> float:
+    """Return the wait that a response asks for with Retry-After, in seconds and at most a day; 0 if it asks for none.
+
+    With `or_reset`, the Unix time in X's header x-rate-limit-reset counts if there is no Retry-After.
+    """
+    values = {name.lower(): value.strip() for name, value in headers.items()}
+    after, reset = values.get("retry-after", ""), values.get("x-rate-limit-reset", "")
+    if after:
+        wait_s = float(after) if _NUMBER.fullmatch(after) else _seconds_until(after, now_ns)
     else:
-        wait_s = 0.0
+        wait_s = float(reset) - now_ns / NS_PER_S if or_reset and _NUMBER.fullmatch(reset) else 0.0
     return min(max(wait_s, 0.0), _LONGEST_WAIT_S)
 
 
 def _seconds_until(date: str, now_ns: int) -> float:
     try:
         at = parsedate_to_datetime(date)
-    except ValueError:
+    except (ValueError, OverflowError):
         return 0.0
     return (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp() - now_ns / NS_PER_S

@@ -20,7 +20,7 @@ import numpy as np
 from quorum import agents, jit
 from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
-from quorum.agents.series.define import Bar
+from quorum.agents.series.define import Bar, Constants
 from quorum.agents.series.evaluate import (
     BAR,
     NO_TERMS,
@@ -256,7 +256,11 @@ class _Writer:
         arguments = ", ".join([last, *map(self._read, node.arguments)])
         return f"function{self._first_like(node)}(Bar(*_bar_at(bars, i, k)), {arguments})"
 
-    def _read(self, each: Input | float) -> str:
+    def _read(self, each: Input | Constants | float) -> str:
+        if isinstance(each, Constants):
+            start = len(self.numbers)
+            self.numbers += each.values
+            return f"numbers[{self._place('number', start, start)} : {self._place('stop', start, len(self.numbers))}]"
         if not isinstance(each, Input):
             place = self._place("number", len(self.numbers), len(self.numbers))
             self.numbers.append(each)

@@ -10,7 +10,7 @@ from quorum.agents.indicators.averages import sma
 from quorum.agents.indicators.basic import ROUNDING, ratio, rolling_sum, sign_of, typical_price, volume
 from quorum.agents.indicators.sessions import local_time
 from quorum.agents.series.define import Bar, checked_period, close, formula, indicator, window
-from quorum.agents.series.zones import DAY_S
+from quorum.schemas.zones import DAY_S
 
 
 class _Balance(NamedTuple):

@@ -5,14 +5,19 @@ from __future__ import annotations
 from math import nan
 from typing import Any, NamedTuple
 
-from quorum.agents.series.define import Bar, formula, indicator
-from quorum.agents.series.zones import DAY_H, DAY_S, HOUR_S, ZONES, Zone, to_local
+from quorum.agents.series.define import Bar, Constants, formula, indicator
+from quorum.schemas.zones import DAY_H, DAY_S, HOUR_S, transitions
 
-
-def _zone(name: object) -> Zone:
-    if not isinstance(name, str) or name not in ZONES:
-        raise ValueError(f"`zone` must be one of {', '.join(ZONES)}")
-    return ZONES[name]
+EXCHANGE_HOURS = {
+    "UTC": (0.0, 24.0),
+    "Asia/Tokyo": (9.0, 15.0),
+    "Asia/Hong_Kong": (9.5, 16.0),
+    "Europe/Berlin": (9.0, 17.5),
+    "Europe/London": (8.0, 16.5),
+    "America/New_York": (9.5, 16.0),
+    "America/Chicago": (8.5, 15.0),
+}
+"""Default start and end of a session: the local hours of the zone's main exchange."""
 
 
 def _seconds(hour: object) -> int:
@@ -22,14 +27,22 @@ def _seconds(hour: object) -> int:
 
 
 @indicator
-def _local_time(bar: Bar, last: float, offset_s: int, saving: int) -> float:
-    return to_local(bar.time, offset_s, saving)
+def _local_time(bar: Bar, last: float, starts: Any, offsets: Any) -> float:
+    lo, hi = 0, len(starts)
+    while hi - lo > 1:
+        middle = (lo + hi) // 2
+        if starts[middle] <= bar.time:
+            lo = middle
+        else:
+            hi = middle
+    return bar.time + float(offsets[lo])
 
 
 def local_time(zone: str, start: float) -> Any:
     """Return the series of each bar's local opening time in s, shifted so that days begin at the hour `start`."""
-    found = _zone(zone)
-    return _local_time(found.winter_offset_h * HOUR_S, found.saving) - float(_seconds(start))
+    starts, offsets = transitions(str(zone))
+    local = _local_time(Constants(f"{zone} starts", starts), Constants(f"{zone} offsets", offsets))
+    return local - float(_seconds(start))
 
 
 @formula
@@ -54,8 +67,12 @@ class _Session(NamedTuple):
 @formula
 def session(zone: str = "America/New_York", start: float | None = None, end: float | None = None) -> Any:
     """A daily session in local time: `active` (1 or 0), and the `open`, `high` and `low` of the latest one."""
-    start = _zone(zone).opens_h if start is None else start
-    length_s = _seconds(_zone(zone).closes_h if end is None else end) - _seconds(start)
+    if start is None or end is None:
+        if zone not in EXCHANGE_HOURS:
+            raise ValueError(f"a session needs `start` and `end`, unless `zone` is one of {', '.join(EXCHANGE_HOURS)}")
+        opens, closes = EXCHANGE_HOURS[zone]
+        start, end = opens if start is None else start, closes if end is None else end
+    length_s = _seconds(end) - _seconds(start)
     return _session(local_time(zone, start), length_s % DAY_S or DAY_S)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, NoReturn, overload
 
 LONG, FLAT, SHORT = 1.0, 0.0, -1.0
@@ -47,6 +47,14 @@ class Want(NamedTuple):
     minutes: float | None = None
     """Time after which the position is no longer wanted."""
     reason: str = ""
+
+
+@dataclass(frozen=True)
+class Constants:
+    """Numbers that a built-in indicator receives as one sequence. Only the name is part of its state's identity."""
+
+    name: str
+    values: tuple[float, ...] = field(repr=False)
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ import numpy as np
 
 from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
-from quorum.agents.series.define import Bar, Want
+from quorum.agents.series.define import Bar, Constants, Want
 from quorum.agents.series.graph import ALL, Graph, Input, Node, Wanted
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
@@ -137,7 +137,7 @@ class Interpreter:
         for each in arguments:
             if not isinstance(each, Input):
                 places.append(len(self._values))
-                self._values.append(each)
+                self._values.append(each.values if isinstance(each, Constants) else each)
             elif each.instrument == ALL:
                 places.append(slice(self._slot(each, 0), self._slot(each, self._graph.instruments)))
             else:

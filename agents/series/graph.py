@@ -17,7 +17,7 @@ import numpy as np
 
 from quorum.agents.frame import Floats
 from quorum.agents.series import bars
-from quorum.agents.series.define import Definition, Series
+from quorum.agents.series.define import Constants, Definition, Series
 from quorum.agents.series.score import score_and_shares
 from quorum.schemas.base import base_of
 
@@ -64,7 +64,7 @@ class Node(NamedTuple):
     name: str
     timeframe: int
     arguments: tuple[Any, ...]
-    """Inputs and numbers."""
+    """Inputs, numbers and Constants."""
     initial: Any = nan
     """A float, a named tuple of floats, or a window's tuple."""
     function: Any = None
@@ -248,15 +248,17 @@ class _Builder:
             raise ValueError(f"two indicators are called {node.name}; define each with `def` and a name of its own")
         return Input(self._keys.index(key))
 
-    def _identity(self, argument: Input | float) -> object:
+    def _identity(self, argument: Input | Constants | float) -> object:
         if not isinstance(argument, Input):
             return argument
         k = argument.instrument
         return self._keys[argument.node], self._instruments[k] if k >= 0 else k
 
-    def argument(self, name: str, value: object, timeframe: int) -> Input | float:
+    def argument(self, name: str, value: object, timeframe: int) -> Input | Constants | float:
         if isinstance(value, Series):
             return self._input(name, value, timeframe)
+        if isinstance(value, Constants):
+            return value
         if isinstance(value, Definition):
             raise TypeError(f"`{name}` must call its indicator: write {value.name}()")
         if not isinstance(value, int | float) or not isfinite(value):
@@ -269,7 +271,7 @@ class _Builder:
             raise TypeError(f"`{name}` must be a series of single numbers, such as `close` or `macd().line`")
         return found
 
-    def _is_number(self, argument: Input | float) -> bool:
+    def _is_number(self, argument: Input | Constants | float) -> bool:
         return isinstance(argument, Input) and argument.instrument != ALL and self._nodes[argument.node].is_number
 
     def _input(self, name: str, series: Series, timeframe: int) -> Input:

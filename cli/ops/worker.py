@@ -23,7 +23,7 @@ from quorum.cli.live.live import (
     Start,
     run_roles,
 )
-from quorum.cli.options import Overrides
+from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
 from quorum.schemas.errors import QuorumError
@@ -37,6 +37,7 @@ PerDayUsd = Annotated[
 
 
 def worker(
+    ctx: typer.Context,
     role: Annotated[
         Literal["sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed"],
         typer.Argument(help="Role to run."),
@@ -85,8 +86,7 @@ def worker(
     if (venue or confirm or url or cannot_withdraw or shadow) and not (role == "executor" and subject and venue):
         raise QuorumError("the options of an account need `quorum ops worker executor BOOK.yaml --venue NAME`")
     _check_options(role, subject, feeds, lake, topics)
-    if overrides and (not subject or role in ("feed", "alerts")):
-        raise QuorumError("--set changes the BOOK.yaml that a worker is given; name one, or omit --set")
+    _refuse_unused(ctx, role, subject, overrides)
     if role == "feed":
         from quorum.cli.ops.feeding import run_feed
 
@@ -106,6 +106,16 @@ def worker(
         if subject:
             _trust(Path(subject), overrides or [], role)
         run_roles((role,), name, port, host, start, None)
+
+
+def _refuse_unused(ctx: typer.Context, role: str, subject: str, overrides: list[str] | None) -> None:
+    """Raise QuorumError if --set, --from or --every was given to a role that does not use it."""
+    if overrides and (not subject or role in ("feed", "alerts")):
+        raise QuorumError("--set changes the BOOK.yaml that a worker is given; name one, or omit --set")
+    if role not in ("sequencer", "bars", "sentiment"):
+        refuse_options(ctx, f"the role {role}", "start")
+    if role != "archiver":
+        refuse_options(ctx, f"the role {role}", "every_s")
 
 
 def _check_options(role: str, subject: str, feeds: Path | None, lake: str, topics: list[str] | None) -> None:

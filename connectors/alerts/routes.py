@@ -10,7 +10,6 @@ import re
 from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Literal, get_args
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 from msgspec import Meta
@@ -22,6 +21,7 @@ from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import QuorumError, SecretError
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.fields import MAX_ITEMS
+from quorum.schemas.zones import zone_of
 
 Variable = Annotated[str, Meta(pattern=r"^QUORUM_ALERT_[A-Z0-9_]{1,100}\Z")]
 ChannelName = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,39}\Z")]
@@ -95,15 +95,12 @@ class QuietHours(Section, frozen=True, kw_only=True):
         span = _SPAN.fullmatch(self.between)
         if span is None or span[1] == span[2]:
             raise ValueError("`between` must be two different times, as in 22:00-07:00")
-        try:
-            ZoneInfo(self.zone)
-        except (ZoneInfoNotFoundError, ValueError, OSError):
-            raise ValueError(f"{self.zone!r} is not a time zone; write it like Europe/Berlin") from None
+        zone_of(self.zone)
 
     def include(self, now: int) -> bool:
         """Return whether the zone's wall clock is within the span at `now`, in ns."""
         start, end = self.between.split("-")
-        local = f"{datetime.fromtimestamp(now // NS_PER_S, ZoneInfo(self.zone)):%H:%M}"
+        local = f"{datetime.fromtimestamp(now // NS_PER_S, zone_of(self.zone)):%H:%M}"
         return start <= local < end if start < end else not end <= local < start
 
 

@@ -74,7 +74,7 @@ def request(url: str, body: bytes | None = None, headers: Mapping[str, str] | No
         build_opener(_NoRedirect).open(Request(url, body, {**usual, **(headers or {})}), timeout=TIMEOUT_S).close()  # noqa: S310 - see `url_in`
     except HTTPError as error:
         with error:
-            wait_s = retry_delay_s({"Retry-After": error.headers.get("Retry-After", "")}, time.time_ns())
+            wait_s = retry_delay_s(dict(error.headers.items()), time.time_ns())
         raise DeliveryError(f"the server answered with status {error.code}", wait_s) from None
     except (OSError, HTTPException) as error:
         raise _broken(error.reason if isinstance(error, URLError) else error) from None

@@ -17,8 +17,9 @@ from typing import Any, Self, TypeAlias
 import aiohttp
 import ccxt.async_support as ccxt
 
-from quorum.connectors.feeds.venue import rates_between, require_json, retry_after_s, why_no_rates
+from quorum.connectors.feeds.venue import asked_wait_s, check_responses, rates_between, why_no_rates
 from quorum.connectors.importers.report import printable
+from quorum.connectors.retries import backoff_s
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import VenueError
 
@@ -45,7 +46,7 @@ def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful 
         suggestion = f"; did you mean {near[0]}?" if near else ""
         raise VenueError(f"--exchange {printable(name)}: not supported by ccxt{suggestion}")
     exchange = getattr(ccxt, name)()
-    require_json(exchange)
+    check_responses(exchange)
     return exchange
 
 
@@ -200,7 +201,7 @@ class Venue:
                 passing = isinstance(error, ccxt.OperationFailed) or isinstance(error.__cause__, aiohttp.ClientError)
                 if not passing or tried == TRIES:
                     raise self._failed(error, tried) from None
-                self._back_off(error, tried)
+                self._back_off(tried)
         raise AssertionError
 
     async def _wait(self) -> None:
@@ -208,13 +209,10 @@ class Venue:
             self.waited_s += wait_s
             await asyncio.sleep(wait_s)
 
-    def _back_off(self, error: Exception, tried: int) -> None:
+    def _back_off(self, tried: int) -> None:
         """Delay all requests: for as long as the exchange asks, or else with exponential backoff and jitter."""
-        wait_s = min(LONGEST_WAIT_S, FIRST_WAIT_S * 2 ** (tried - 1))
-        headers = {name.lower(): value for name, value in (self._exchange.last_response_headers or {}).items()}
-        if isinstance(error, ccxt.NetworkError):
-            wait_s = max(wait_s, retry_after_s(headers.get("retry-after", ""), time.time()))
-        wait_s *= 1 + random.random() / 4  # noqa: S311 - jitter, not cryptography
+        draw = random.random()  # noqa: S311 - jitter, not cryptography
+        wait_s = backoff_s(tried, FIRST_WAIT_S, LONGEST_WAIT_S, asked_s=asked_wait_s(self._exchange), draw=draw)
         self._not_before = max(self._not_before, time.monotonic() + wait_s)
 
     def _failed(self, error: Exception, tried: int) -> VenueError:

@@ -141,7 +141,7 @@ class NewsApi:
     def _failed(self, response: aiohttp.ClientResponse, answer: _Answer | None, sink: Sink) -> FeedError:
         code = answer.code if answer else ""
         reason = f"NewsAPI returned HTTP {response.status} {f'{code}: {answer.message}' if answer else ''}".strip()
-        delay_s = retry_delay_s(response.headers, sink.now())
+        delay_s = retry_delay_s(response.headers, sink.now(), or_reset=True)
         if code in _REFUSED or response.status in (_UNAUTHORISED, _FORBIDDEN):
             hint = f"; check the key in {self._settings.api_key_env}"
             return self._service.error(reason + hint, max(delay_s, REFUSED_S))

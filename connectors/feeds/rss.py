@@ -88,7 +88,7 @@ class Rss:
 
     def _require(self, response: aiohttp.ClientResponse, sink: Sink) -> None:
         """Raise FeedError unless the response contains a feed."""
-        status, delay_s = response.status, retry_delay_s(response.headers, sink.now())
+        status, delay_s = response.status, retry_delay_s(response.headers, sink.now(), or_reset=True)
         if status == _OK:
             return
         if status in (_UNAUTHORISED, _FORBIDDEN):

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from email.utils import parsedate_to_datetime
 from typing import Any
 
 import ccxt
@@ -20,6 +20,7 @@ from msgspec import Struct
 from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.keys import bound_to, origin_of, require_bound, secret_in
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 
@@ -92,7 +93,7 @@ def make_venue(
         if variable:
             _require_bound_key(original, replacements, variable, environment)
             setattr(venue, name, secret_in(variable, environment))
-    require_json(venue)
+    check_responses(venue)
     if markets is not None:
         venue.set_markets(markets)
     return venue
@@ -120,12 +121,18 @@ def _addresses(venue: Any, settings: object) -> Iterator[str]:  # noqa: ANN401
             yield from _addresses(venue, each)
 
 
-def require_json(venue: Any) -> None:  # noqa: ANN401
-    """Make ccxt reject successful responses that are not JSON. For some venues it treats them as empty."""
-    on_response = venue.on_rest_response
+def check_responses(venue: Any) -> None:  # noqa: ANN401
+    """Make ccxt reject successful responses that are not JSON, and remember how long refusals ask it to wait.
 
-    def checked(status: int, *rest: Any) -> str:  # noqa: ANN401
-        body: str = on_response(status, *rest)
+    For some venues ccxt treats the former as empty. It keeps only the headers of the last response, which may belong
+    to a concurrent request that succeeded.
+    """
+    on_response, venue.retry_at = venue.on_rest_response, 0.0
+
+    def checked(status: int, reason: str, url: str, method: str, headers: dict[str, str], *rest: Any) -> str:  # noqa: ANN401
+        if status >= FIRST_ERROR_STATUS:
+            venue.retry_at = max(venue.retry_at, time.monotonic() + retry_delay_s(headers, time.time_ns()))
+        body: str = on_response(status, reason, url, method, headers, *rest)
         if status < FIRST_ERROR_STATUS:
             try:
                 msgspec.json.decode(body, type=msgspec.Raw)
@@ -203,31 +210,14 @@ async def next_update(update: Awaitable[Any]) -> Any:  # noqa: ANN401
 def as_feed_error(venue: Any, name: str, error: BaseException) -> FeedError:  # noqa: ANN401
     """Return a FeedError with the exchange's error in one sentence and the wait that it asks for."""
     reason = " ".join(str(error).split())[:MAX_REASON_CHARS]
-    return FeedError(f"{name}: {type(error).__name__}: {reason}", _retry_after_s(venue, error))
+    return FeedError(f"{name}: {type(error).__name__}: {reason}", asked_wait_s(venue))
 
 
-def _retry_after_s(venue: Any, error: BaseException) -> float:  # noqa: ANN401
-    if not isinstance(error, ccxt.NetworkError):
-        return 0.0
-    headers = venue.last_response_headers or {}
-    header = next((value for name, value in headers.items() if name.lower() == "retry-after"), "")
+def asked_wait_s(venue: Any) -> float:  # noqa: ANN401
+    """Return how much longer the exchange wants no requests or connections. It needs `check_responses`."""
     dials = getattr(venue, "ws_dial_backoff", None) or {}
     dial_s = max(((state["until"] - venue.milliseconds()) / 1000 for state in dials.values()), default=0.0)
-    return max(retry_after_s(header, venue.milliseconds() / 1000), dial_s)
-
-
-def retry_after_s(header: str, now_s: float) -> float:
-    """Parse a Retry-After header, which contains seconds or a date (RFC 9110, section 10.2.3). Returns 0 if it is
-    invalid.
-    """
-    try:
-        return max(0.0, float(header))
-    except ValueError:
-        pass
-    try:
-        return max(0.0, parsedate_to_datetime(header).timestamp() - now_s)
-    except (TypeError, ValueError):
-        return 0.0
+    return float(max(0.0, venue.retry_at - time.monotonic(), dial_s))
 
 
 def interval_ns_of(timeframe: str) -> int:

@@ -18,7 +18,7 @@ from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import XFeed
 from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, tweet
 from quorum.connectors.keys import key_for
-from quorum.connectors.retries import retry_delay_s
+from quorum.connectors.retries import backoff_s, retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import TweetPosted
@@ -61,12 +61,12 @@ class _Backoff:
     def http(self) -> float:
         """Return the wait after an HTTP error: 5 s, doubled per attempt, up to 320 s."""
         self._http += 1
-        return min(_HTTP_FIRST_S * (1 << min(self._http - 1, 10)), _HTTP_MOST_S)
+        return backoff_s(self._http, _HTTP_FIRST_S, _HTTP_MOST_S)
 
     def limited(self, delay_s: float) -> float:
         """Return the wait after a rate limit: what the response asks for, or else a minute, doubled per attempt."""
         self._limited += 1
-        return delay_s or min(_LIMITED_FIRST_S * (1 << min(self._limited - 1, 10)), _LIMITED_MOST_S)
+        return delay_s or backoff_s(self._limited, _LIMITED_FIRST_S, _LIMITED_MOST_S)
 
 
 class X:
@@ -217,7 +217,7 @@ class X:
             hint = f"check the token in {self._settings.bearer_token_env} and its access level"
             raise self._service.error(f"X denied access ({reason}); {hint}", REFUSED_S)
         if response.status == _LIMITED:
-            wait_s = self._backoff.limited(retry_delay_s(response.headers, sink.now()))
+            wait_s = self._backoff.limited(retry_delay_s(response.headers, sink.now(), or_reset=True))
             raise self._service.error(f"too many requests or connections ({reason})", wait_s)
         raise self._service.error(f"X returned HTTP {reason}", self._backoff.http())
 

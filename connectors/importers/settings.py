@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Container
 from typing import Literal
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 import msgspec
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
+from quorum.schemas.zones import zone_of
 
 MAX_INTERVAL_NS = 366 * NS_PER_DAY
 Kind = Literal["bars", "ticks", "funding", "tweets", "news"]
@@ -88,11 +88,9 @@ def check_options(settings: Settings) -> None:
     Otherwise either could be silently ignored.
     """
     try:
-        if settings.tz not in ("", "UTC"):  # Windows has no database of zones, unless `tzdata` is installed
-            ZoneInfo(settings.tz)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        advice = "write a name such as America/New_York" if available_timezones() else "run pip install tzdata"
-        raise ArchiveError(f"--tz {settings.tz}: no such time zone; {advice}") from None
+        zone_of(settings.tz or "UTC")
+    except ValueError:
+        raise ArchiveError(f"--tz {settings.tz}: no such time zone; write a name such as America/New_York") from None
     if "%Z" in settings.time_format:
         raise ArchiveError("--time-format: a zone's name (%Z) is ambiguous; write it out in the format, and set --tz")
     if "%f" in settings.time_format:

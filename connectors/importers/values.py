@@ -14,6 +14,7 @@ from quorum.connectors.importers.settings import TimeUnit
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
+from quorum.schemas.zones import transitions
 
 _NUMBER = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
 _INTEGER = r"^[+-]?(\d{1,18}|[1-8]\d{18})$"
@@ -143,17 +144,22 @@ def _moment(text: str | None, kind: pa.TimestampType) -> int | None:
 
 def _as_ns(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
     """Convert timestamps to ns in UTC. If a local time occurs twice, the earlier one is used."""
-    if column.type.tz is None and tz not in ("", "UTC"):  # the cast below assumes UTC, and needs no database of zones
-        try:
-            column = pc.assume_timezone(column, tz, ambiguous="earliest", nonexistent="latest")
-        except pa.ArrowInvalid:
-            raise ArchiveError(
-                f"--tz {tz}: no such time zone on this machine; write a name such as America/New_York"
-            ) from None
     try:
-        return pc.cast(pc.cast(column, pa.timestamp("ns", "UTC")), pa.int64())
+        at = pc.cast(pc.cast(column, pa.timestamp("ns", "UTC")), pa.int64())
+        return at if column.type.tz is not None or tz in ("", "UTC") else _to_utc(at, tz)
     except pa.ArrowInvalid:
         raise ArchiveError("a time is outside the years 1678 to 2262; check --time-unit") from None
+
+
+def _to_utc(local: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
+    """Convert local times in ns. A time that the clocks skip becomes the moment at which they change."""
+    try:
+        starts, offsets = np.array(transitions(tz), np.int64) * NS_PER_S
+    except ValueError as error:
+        raise ArchiveError(f"--tz: {error}") from None
+    period = np.searchsorted(starts[1:] + offsets[:-1], local.fill_null(0).to_numpy(), side="right")
+    starts[0] = np.iinfo(np.int64).min
+    return pc.max_element_wise(pc.subtract_checked(local, offsets[period]), starts[period], skip_nulls=False)
 
 
 def is_text(kind: pa.DataType) -> bool:

@@ -68,7 +68,7 @@ def refusal(
         outcome,
         detail,
         may_retry=not unknown and (status >= _BROKEN or status == _LIMITED) and error_code != _SPENT_FOR_GOOD,
-        retry_after_s=_asked_wait_s(headers or {}),
+        retry_after_s=retry_delay_s(headers or {}, time.time_ns()),
         prompt_tokens=UNKNOWN if unknown else 0,
         reply_tokens=UNKNOWN if unknown else 0,
         complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_about_request else "",
@@ -109,11 +109,6 @@ def _outcome(status: int, error_code: str) -> Outcome:
     if status in (_TIMEOUT, _GATEWAY_TIMEOUT, _CLOUDFLARE_TIMEOUT):
         return "timeout"
     return "refused" if error_code in _FILTERED else "unavailable"
-
-
-def _asked_wait_s(headers: Mapping[str, str]) -> float:
-    retry_headers = {name.title(): value for name, value in headers.items() if name.lower() == "retry-after"}
-    return retry_delay_s(retry_headers, time.time_ns())
 
 
 def no_connection() -> CallError:

@@ -6,6 +6,7 @@ Network failures are retried with exponential backoff; lasting ones raise a one-
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from base64 import b64decode, b64encode
@@ -23,6 +24,7 @@ from botocore.config import Config
 from botocore.response import URLLib3ProtocolError, URLLib3ReadTimeoutError
 
 from quorum.connectors.boto import new_session
+from quorum.connectors.retries import backoff_s
 from quorum.connectors.store.policy import Policy, load_policy
 from quorum.connectors.store.protocol import S3_PREFIX, Level, Listed, Names, checked
 from quorum.schemas.errors import StoreError
@@ -256,7 +258,7 @@ class S3Store:
         for attempts in range(ATTEMPTS):
             with suppress(_BodyCutError):
                 return self._call(key, attempt)
-            time.sleep(PAUSE_S * 2**attempts)
+            time.sleep(backoff_s(attempts + 1, PAUSE_S, math.inf))
         raise StoreError(f"{self.where}/{key}: {self.endpoint} broke the connection {ATTEMPTS} times; try again later")
 
     def _call(self, key: str, call: Callable[[], Answer]) -> Answer:

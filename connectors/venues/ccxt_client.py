@@ -18,6 +18,7 @@ from typing import Any
 
 import ccxt
 
+from quorum.connectors.retries import retry_delay_s
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import VenueError
@@ -151,8 +152,8 @@ class Client:
             url = f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}"
         response = self._transmit(method, url, allow_redirects=False, **more)
         self.status = response.status_code
-        if (wait_s := response.headers.get("Retry-After", "")).isdecimal():
-            self._barred_until = self._clock() + int(wait_s) * NS_PER_S
+        if wait_s := retry_delay_s(response.headers, self._clock()):
+            self._barred_until = self._clock() + int(wait_s * NS_PER_S)
         if response.ok and (response.is_redirect or not _is_json(response.content, may_be_empty=method == "DELETE")):
             raise ccxt.BadResponse("the response is not JSON")  # ccxt would read it as an empty list
         if is_order:

@@ -17,7 +17,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import DEFAULTS
-from quorum.schemas.book.risk import ZONE_NAMES
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.fields import Range
 from quorum.schemas.jsonschema import Docs, Schema, field_doc
@@ -41,7 +40,6 @@ _DECIMALS_AS_NUMBERS = msgspec.json.Encoder(decimal_format="number")
 _BY_BREAKER: Schema = {"propertyNames": {"enum": list(BREAKERS)}}
 _REFINED: dict[str, Schema] = {
     "strategy.with.*": {"type": ["number", "boolean"]},
-    "risk.hours.*.zone": {"enum": list(ZONE_NAMES)},
     "breakers.actions": _BY_BREAKER,
     "breakers.resets": _BY_BREAKER,
 }

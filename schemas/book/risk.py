@@ -23,19 +23,10 @@ from quorum.schemas.book.settings import (
     Weight,
     within,
 )
+from quorum.schemas.zones import zone_of
 
 Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
-ZONE_NAMES = (
-    "UTC",
-    "America/New_York",
-    "America/Chicago",
-    "Europe/London",
-    "Europe/Berlin",
-    "Asia/Tokyo",
-    "Asia/Hong_Kong",
-)
-"""Zones whose rules are written out in `agents.series.zones`."""
 Collar = Annotated[float, within(0.01, 5_000)]
 """In basis points."""
 _TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"
@@ -45,7 +36,7 @@ class TradingHours(Section, frozen=True, kw_only=True):
     """When a venue takes entries, in its local time. A session belongs to the day on which it ends."""
 
     zone: str = "UTC"
-    """Time zone of the sessions."""
+    """Time zone of the sessions, such as `America/New_York`."""
     sessions: Annotated[tuple[str, ...], Meta(min_length=1)]
     """Opening hours, such as `09:30-16:00`. `17:00-16:00` begins on the evening before."""
     days: Annotated[tuple[Weekday, ...], Meta(min_length=1)] = WEEKDAYS[:5]
@@ -55,13 +46,11 @@ class TradingHours(Section, frozen=True, kw_only=True):
     early_closes: Annotated[dict[str, str], MANY] = {}
     """Closing time by date, as in `{2024-12-24: "13:00"}`."""
     utc_offsets: Annotated[dict[str, Annotated[float, within(-12, 14)]], MANY] = {}
-    """Hours ahead of UTC from each date on. They replace the offsets of `zone`: for other zones, or after a change in
-    the law."""
+    """Hours ahead of UTC from each date on. They replace the offsets of `zone`, as after a change in the law."""
 
     def __post_init__(self) -> None:
         """Refuse a zone, a date or a time that the calendar could not read."""
-        if self.zone not in ZONE_NAMES:
-            raise ValueError(f"`zone` must be one of {', '.join(ZONE_NAMES)}; for any other, use utc_offsets")
+        zone_of(self.zone)
         for date in (*self.holidays, *self.early_closes, *self.utc_offsets):
             if not re.fullmatch(r"(19|20)\d\d-\d\d-\d\d", date) or day_of(date) is None:
                 raise ValueError(f"there is no date {date[:20]!r}; write it like 2024-12-25")

@@ -17,6 +17,7 @@ from quorum.connectors.alerts.channels import Channel
 from quorum.connectors.alerts.message import message_of
 from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
+from quorum.connectors.retries import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.streams.alerts.outbox import Outbox
@@ -54,7 +55,7 @@ class Courier:
         """What ended `run`, such as a record that could not be written."""
         self._failures: Counter[str] = Counter()
         """Failed attempts since the last success, by notice."""
-        self._pause_s, self._resume_at = 0.0, 0
+        self._resume_at = 0
 
     def run(self, stopping: threading.Event) -> None:
         """Deliver until `stopping` is set."""
@@ -83,7 +84,7 @@ class Courier:
         else:
             self._outbox.mark(notice, self.name, "delivered", self._clock())
             self._failures.clear()
-            self.failure, self._pause_s = "", 0.0
+            self.failure = ""
             ATTEMPTS.labels(self.name, "delivered").inc()
             log.info("alert delivered", extra={"channel": self.name, "event": notice.id, "kind": notice.kind})
         return True
@@ -98,8 +99,8 @@ class Courier:
 
     def _failed(self, notice: NoticeQueued, error: DeliveryError) -> None:
         self._failures[notice.id] += 1
-        self.failure, self._pause_s = str(error), min(2 * self._pause_s or 1.0, LONGEST_PAUSE_S)
-        wait_s = max(self._pause_s, min(error.retry_after_s, LONGEST_RETRY_AFTER_S))
+        self.failure, asked_s = str(error), min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
+        wait_s = backoff_s(self._failures.total(), 1.0, LONGEST_PAUSE_S, asked_s=asked_s)
         self._resume_at = self._clock() + int(wait_s * NS_PER_S)
         ATTEMPTS.labels(self.name, "failed").inc()
         log.warning(

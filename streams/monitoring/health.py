@@ -23,6 +23,7 @@ import orjson
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
+from quorum.connectors.retries import backoff_s
 from quorum.connectors.serving import Page, serving
 from quorum.schemas.errors import QuorumError
 from quorum.streams.monitoring import metrics
@@ -95,15 +96,15 @@ class Health:
         """Report that a part is running."""
         self._set(part, "running")
 
-    def restarting(self, part: str, error: str) -> float:
+    def restarting(self, part: str, error: str, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
         """Report that a part ended with `error` and will be restarted.
 
         Return the seconds to wait before the restart. They double each time, and are short again once the part has
-        worked.
+        worked. `asked_s` and `draw` are those of `backoff_s`.
         """
         self._set(part, "restarting", error, restarts=1)
         metrics.restarted(part)
-        return float(min(FIRST_PAUSE_S * 2 ** (self._parts[part].streak - 1), LONGEST_PAUSE_S))
+        return backoff_s(self._parts[part].streak, FIRST_PAUSE_S, LONGEST_PAUSE_S, asked_s=asked_s, draw=draw)
 
     def gone(self, part: str) -> None:
         """Remove a part that ended normally, because its work is done elsewhere now."""

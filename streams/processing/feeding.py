@@ -184,8 +184,8 @@ class FeedHost:
     def _pause_s(self, error: Exception) -> float:
         """Return how long to wait: longer each time, randomized, and never less than the source asks for."""
         self._meter.failed()
-        backoff_s = self._health.restarting(self._part, str(error))
-        return max(backoff_s * (0.5 + 0.5 * self._jitter()), getattr(error, "retry_after_s", 0.0))
+        asked_s = getattr(error, "retry_after_s", 0.0)
+        return self._health.restarting(self._part, str(error), asked_s=asked_s, draw=self._jitter())
 
     def _silence(self) -> str:
         """Return a message if the source is silent, otherwise an empty string."""

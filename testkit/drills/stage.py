@@ -79,7 +79,7 @@ class Stage:
         """Start the book with the usual workers and `roles`, and wait until it runs."""
         self.apply(**sections)
         for role in ("sequencer", "desk", *roles):
-            self.services.add(role, "--worker", role, "--from", "earliest")
+            self.services.add(role, "--worker", role, *(["--from", "earliest"] if role == "sequencer" else []))
         self.services.add("alerts", "alerts.yaml", "--worker", "alerts")
         self.wait("the book runs", lambda: self.view().state(time.time_ns()) not in ("no worker", "behind"))
 

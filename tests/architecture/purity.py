@@ -18,8 +18,17 @@ MODULES = frozenset(
 )
 """Modules that the core may import. None of them reads a clock, a file, a socket or a source of randomness."""
 
-PINNED_READ = ("agents/text/table.py", "pkgutil.get_data")
-"""The one exception: this module reads a file of the package, and refuses it unless it has the digest in the source."""
+PINNED_READS = {
+    "agents/text/table.py": {"pkgutil.get_data"},
+    "schemas/zones.py": {
+        "pkgutil.get_data",
+        "tzdata.IANA_VERSION",
+        "io.BytesIO",
+        "zoneinfo.ZoneInfo",
+        "datetime.datetime",
+    },
+}
+"""The exceptions: these modules read installed data, and refuse it unless it is the version that the source names."""
 
 OUTWARD_CALLS = frozenset(
     "__import__ breakpoint compile eval exec globals hash id input locals open print vars".split()
@@ -51,7 +60,7 @@ def import_violations(source: Source) -> list[str]:
     return [
         f"{source.path}:{line}: the pure core may not import {name}"
         for line, name in imports(source)
-        if name.split(".")[0] not in MODULES and (str(source.path), name) != PINNED_READ
+        if name.split(".")[0] not in MODULES and name not in PINNED_READS.get(str(source.path), ())
     ]
 
 

@@ -33,7 +33,7 @@ def declared_modules() -> frozenset[str]:
     """Return the import names of all dependencies. Extras may not be installed, so their own names are included."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     extras = {re.split(r"[>\[]", name)[0] for extra in project["optional-dependencies"].values() for name in extra}
-    wanted = {each.partition(">")[0].lower() for each in project["dependencies"]} | {name.lower() for name in extras}
+    wanted = {re.split("[>=]", each)[0].lower() for each in project["dependencies"]} | {name.lower() for name in extras}
     return frozenset(
         module
         for module, distributions in packages_distributions().items()

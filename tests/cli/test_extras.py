@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import tomllib
@@ -37,5 +38,5 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
 
 def test_core_dependencies_contain_no_extra() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-    core = {each.partition(">")[0].replace("-", "_").lower() for each in project["dependencies"]}
+    core = {re.split("[>=]", each)[0].replace("-", "_").lower() for each in project["dependencies"]}
     assert core.isdisjoint(EXTRAS)

@@ -161,6 +161,11 @@ def test_bars_and_sentiment_workers_reject_books_and_lake_options(
     assert reason in refusal("ops", "worker", role, *extra)
 
 
+@pytest.mark.parametrize(("role", "option", "value"), [("desk", "--from", "latest"), ("sequencer", "--every", "60")])
+def test_a_worker_refuses_an_option_that_its_role_would_ignore(role: str, option: str, value: str) -> None:
+    assert option in refusal("ops", "worker", role, option, value)
+
+
 @pytest.mark.parametrize(
     "options",
     [

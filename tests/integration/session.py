@@ -126,7 +126,8 @@ class Session:
         return {**os.environ, **settings_of(self.kafka_of(*arguments))}
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """Start `quorum ARGUMENTS --from earliest`. Unless the first command is `live`, start the books before it."""
+        """Start `quorum ARGUMENTS`, from the earliest inputs. Unless the first command is `live`, start the books."""
+        reads_inputs = arguments[0] == "live" or arguments[2] in ("sequencer", "bars", "sentiment")
         books = [*map(str, self.books), "--yes"] if arguments[0] == "live" else []
         if not books and not self._has_started:
             request_changes(self.kafka, [load_book(path) for path in self.books], "test")
@@ -137,8 +138,7 @@ class Session:
             f"{DUMP_ON_SIGNAL}\n{self._prelude}\nfrom quorum.cli.main import run; run()",
             *arguments,
             *books,
-            "--from",
-            "earliest",
+            *(["--from", "earliest"] if reads_inputs else []),
         ]
         words = arguments[1:] if arguments[0] == "ops" else arguments
         path = self.folder / f"{'-'.join(words[:2]).strip('-')}-{len(self._workers)}.log"

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from typing import Any
-from zoneinfo import ZoneInfo, available_timezones
 
 import numpy as np
 import pytest
 
 from quorum import indicators as ta
 from quorum.agents.series.score import in_words
-from quorum.agents.series.zones import ZONES
+from quorum.schemas.zones import zone_of
 from tests.agents.indicators.charts import chart, values
 
 
@@ -59,13 +58,11 @@ def test_a_touch_is_no_cross() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("zone", ZONES)
+@pytest.mark.parametrize("zone", ["UTC", "America/New_York", "Europe/London", "Asia/Kolkata", "Australia/Lord_Howe"])
 def test_local_time_equals_the_time_zone_database(zone: str) -> None:
-    if zone not in available_timezones():
-        pytest.skip("this machine has no time zone database")
     sundays = np.arange("1996-01-07", "2026", 7, dtype="datetime64[D]").astype("datetime64[s]").astype(float)
     times = np.add.outer(sundays, 3_600 * np.array([0.5, 1, 5.5, 6, 6.5, 7, 7.5, 8])).ravel()
-    local = [datetime.fromtimestamp(time, ZoneInfo(zone)) for time in times]
+    local = [datetime.fromtimestamp(time, zone_of(zone)) for time in times]
     bars = np.column_stack([np.ones((len(times), 5)), times])
     assert values(ta.local_hour(zone), bars) == [each.hour + each.minute / 60 for each in local]
 

@@ -370,7 +370,7 @@ def test_a_command_turns_a_check_on_unless_it_needs_quotes() -> None:
         ({"hours": {"y": {"sessions": ["09:00-17:00"]}}}, "no instrument ends in @y"),
         ({"hours": {"x": {"sessions": ["09:00-17:00"], "holidays": ["2023-02-29"]}}}, "no date '2023-02-29'"),
         ({"hours": {"x": {"sessions": ["9:30-16:00"]}}}, "write it like 09:30-16:00"),
-        ({"hours": {"x": {"sessions": ["09:30-16:00"], "zone": "Asia/Kolkata"}}}, "use utc_offsets"),
+        ({"hours": {"x": {"sessions": ["09:30-16:00"], "zone": "../UTC"}}}, "not a time zone"),
         ({"min_cash_pct": 5, "may_rise_to": {"min_cash_pct": 9}}, "use may_fall_to"),
         ({"may_fall_to": {"order_pct": 1}}, "not a lower bound"),
     ],

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import pytest
 
 from quorum.agents.calendar import Calendar
-from quorum.agents.series.zones import ZONES
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.risk import WEEKDAYS, ZONE_NAMES, TradingHours
+from quorum.schemas.book.risk import WEEKDAYS, TradingHours
 from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected
+from quorum.schemas.zones import zone_of
 from tests.agents.answers import expired, filled, proposal
 from tests.agents.builders import BTC, at, bar, clock, confirm, minutes_of
 from tests.agents.scenarios.test_checks import BTC_Y, outcome, scene_with
@@ -69,11 +68,11 @@ def test_entries_are_approved_only_within_a_session(hours: dict[str, Any], now: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("zone", sorted({*ZONES, *ZONE_NAMES}))
+@pytest.mark.parametrize("zone", ["UTC", "America/New_York", "Europe/London", "Asia/Kolkata", "Australia/Lord_Howe"])
 def test_sessions_follow_the_time_zone_database(zone: str) -> None:
     calendar = Calendar(TradingHours(zone=zone, sessions=("02:30-01:30",), days=WEEKDAYS))  # when clocks change
     for day in range(0, 30 * 365, 3):
-        start = datetime(1996, 1, 1, 2, 30, tzinfo=ZoneInfo(zone)) + timedelta(days=day)
+        start = datetime(1996, 1, 1, 2, 30, tzinfo=zone_of(zone)) + timedelta(days=day)
         opens, closes = (int(time.timestamp()) * NS_PER_S for time in (start, start + timedelta(hours=23)))
         assert calendar.next_open(opens - 1) == opens
         if calendar.next_open(opens) > closes:

@@ -187,7 +187,7 @@ def test_a_refused_rest_request_stops_the_feed_with_its_retry_after() -> None:
             server.refuse(418, 120)
             with pytest.raises(FeedError) as refused:
                 await asyncio.wait_for(call, PATIENCE_S)
-            assert refused.value.retry_after_s == 120
+            assert 120 - PATIENCE_S < refused.value.retry_after_s <= 120
 
     asyncio.run(scenario())
 

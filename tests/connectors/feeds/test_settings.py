@@ -8,7 +8,8 @@ from msgspec import inspect
 
 from quorum.connectors.feeds.kinds import open_feed
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, load_feeds, secrets_of
-from quorum.connectors.feeds.venue import interval_ns_of, retry_after_s
+from quorum.connectors.feeds.venue import interval_ns_of
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.market import BarClosed, TradeTicked
@@ -101,7 +102,7 @@ def test_finds_the_secrets_that_the_log_must_hide() -> None:
     ],
 )
 def test_retry_after_may_be_seconds_or_a_date(header: str, seconds: float) -> None:
-    assert retry_after_s(header, now_s=100.0) == seconds
+    assert retry_delay_s({"Retry-After": header, "x-rate-limit-reset": "130"}, 100 * NS_PER_S) == seconds
 
 
 def test_parses_ccxt_intervals() -> None:

@@ -146,7 +146,7 @@ def test_news_with_a_blank_title_is_skipped_and_counted() -> None:
     ],
 )
 def test_reads_the_retry_delay_from_the_response_headers(headers: dict[str, str], wait_s: float) -> None:
-    assert retry_delay_s(web.Response(headers=headers).headers, 100 * NS_PER_S) == wait_s
+    assert retry_delay_s(web.Response(headers=headers).headers, 100 * NS_PER_S, or_reset=True) == wait_s
 
 
 def test_service_errors_are_printable_and_hide_secrets() -> None:

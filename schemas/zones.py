@@ -1,0 +1,55 @@
+"""Time zones, from one edition of the IANA database. The machine's own database is never read.
+
+The edition is pinned here, so its rules are constants like any other in the source, and another edition is another
+release of the software. See docs/decisions/0001-dependencies.md.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from datetime import datetime
+from functools import cache
+from io import BytesIO
+from pkgutil import get_data
+from zoneinfo import ZoneInfo
+
+from tzdata import IANA_VERSION
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.fields import LATEST_NS
+
+EDITION = "2025c"
+HOUR_S, DAY_S, DAY_H = 3_600, 86_400, 24
+
+
+@cache
+def zone_of(name: str) -> ZoneInfo:
+    """Return a zone. Raise ValueError if there is no such zone, and QuorumError if another edition is installed."""
+    if IANA_VERSION != EDITION:
+        raise QuorumError(f"tzdata has the time zones of {IANA_VERSION}, but {EDITION} are needed; reinstall Quorum")
+    if name not in (get_data("tzdata", "zones") or b"").decode().split():
+        raise ValueError(f"{name[:40]!r} is not a time zone; write it like America/New_York")
+    return ZoneInfo.from_file(BytesIO(get_data("tzdata", f"zoneinfo/{name}") or b""), name)
+
+
+def to_utc(zone: str, local_s: int) -> int:
+    """Return the Unix time of a local time, in s. One that is skipped or repeated has the offset before the change."""
+    return int(datetime.fromtimestamp(local_s, zone_of("UTC")).replace(tzinfo=zone_of(zone)).timestamp())
+
+
+@cache
+def transitions(zone: str) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Return the Unix times from 0 on at which a zone's offset from UTC changes, and the offsets from then on, in s."""
+    rules = zone_of(zone)
+
+    def offset_at(time: int) -> int:
+        offset = datetime.fromtimestamp(time, rules).utcoffset()
+        return int(offset.total_seconds()) if offset else 0
+
+    starts, offsets = [0], [offset_at(0)]
+    for day in range(0, LATEST_NS // NS_PER_S, DAY_S) if rules.utcoffset(None) is None else ():
+        if offset_at(day + DAY_S) != offsets[-1]:  # no zone has changed twice in a day
+            starts.append(day + bisect_left(range(day, day + DAY_S), 1, key=lambda at: offset_at(at) != offsets[-1]))
+            offsets.append(offset_at(starts[-1]))
+    return tuple(starts), tuple(offsets)

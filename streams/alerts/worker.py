@@ -16,8 +16,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from logging import getLogger
 
-from confluent_kafka import OFFSET_END, Consumer, ConsumerGroupState, KafkaException, Message, TopicPartition
-from confluent_kafka import KafkaError as Code
+from confluent_kafka import ConsumerGroupState, KafkaException, Message
 
 from quorum.connectors.alerts.transports import DeliveryError, request
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
@@ -36,7 +35,7 @@ from quorum.streams.kafka.admin import Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
-from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.reading import Reader, read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
@@ -69,11 +68,8 @@ class Alerter:
 
     def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
         self._kafka, self._dispatch = kafka, dispatch
-        self._topics = {kafka.name(topic): topic for topic in _READ}
         self._conditions = Conditions(dispatch.routes.loss_pct)
         self._offsets: dict[str, int] = {}
-        self._unread: set[tuple[str, int]] = set(_PLACES)
-        """Partitions that have not yet been read to their end. Until then, no condition can be judged."""
         self._staffed: set[str] = set()
         self._lake_problems: list[Problem] = []
         self._beat_at = self._lake_due_at = 0.0
@@ -87,20 +83,20 @@ class Alerter:
         for name in outbox.unreachable():
             log.warning("alerts wait for a channel that the routes no longer have", extra={"channel": name})
         incidents, cluster, checked_at = Incidents(outbox, routes.grace_s), Cluster(kafka), 0.0
-        settings = kafka.consumer("watcher", enable_partition_eof=True) | {"auto.offset.reset": "earliest"}
         with (
-            closing(Consumer(settings)) as consumer,
+            Reader(kafka, group="watcher", reset="earliest", finds_ends=True) as reader,
             closing(Registry(kafka)) as registry,
             delivering(self._dispatch, outbox) as couriers,
         ):
             registry.load()
-            consumer.assign(self._starts(consumer, outbox.offsets))
+            reader.assign(self._starts(reader, outbox.offsets))
             log.info("delivering alerts", extra={"channels": list(routes.channels)})
             while not stopping.is_set():
-                for message in consumer.consume(10_000, POLL_S):
-                    self._on_record(message, outbox)
+                for message in reader.gather(POLL_S, 10_000):
+                    self._on_record(reader.topic_of(message), message, outbox)
                 outbox.commit(time.time_ns(), self._offsets)
-                if not self._unread and time.monotonic() - checked_at >= CHECK_S:
+                is_current = reader.at_end.issuperset(_PLACES)  # until then, no condition can be judged
+                if is_current and time.monotonic() - checked_at >= CHECK_S:
                     registry.refresh()
                     now, known = time.time_ns(), outbox.open_incidents()
                     problems = list(self._conditions.problems(registry.books, known, now))
@@ -110,37 +106,28 @@ class Alerter:
                     self._beat(couriers)
                     checked_at = time.monotonic()
 
-    def _starts(self, consumer: Consumer, saved: dict[str, int]) -> list[TopicPartition]:
+    def _starts(self, reader: Reader, saved: dict[str, int]) -> dict[tuple[str, int], int]:
         """Return where to read each partition from.
 
         An offset beyond the end belongs to a topic that was deleted or restored. That topic is read again as far back
         as the outbox remembers.
         """
-        name, now, bounds = self._kafka.name, time.time_ns(), bounds_of(self._kafka, _PLACES)
+        now, bounds = time.time_ns(), bounds_of(self._kafka, _PLACES)
         starts = {place: 0 if place[0] == BOOKS else high for place, (_, high) in bounds.items()}
         back_ns = _LOOK_BACK_NS | (dict.fromkeys(SCANNED, KEEP_NS) if saved else {})
-        recent = [(topic, n, (now - back_ns[topic]) // NS_PER_MS) for topic, n in _PLACES if topic in back_ns]
-        queries = [TopicPartition(name(topic), n, at_ms) for topic, n, at_ms in recent]
-        for found in consumer.offsets_for_times(queries, TIMEOUT_S):
-            if found.offset != OFFSET_END:
-                starts[self._topics[found.topic], found.partition] = found.offset
+        starts |= reader.offsets_at({at: (now - back_ns[at[0]]) // NS_PER_MS for at in _PLACES if at[0] in back_ns})
         for (topic, n), (_, high) in bounds.items():
             if topic in SCANNED:
                 at = saved.get(f"{topic}/{n}", starts[topic, n])
                 starts[topic, n] = self._offsets[f"{topic}/{n}"] = at if at <= high else starts[topic, n]
-        return [TopicPartition(name(topic), n, at) for (topic, n), at in starts.items()]
+        return starts
 
-    def _on_record(self, message: Message, outbox: Outbox) -> None:
-        topic, partition = self._topics.get(message.topic() or "", ""), message.partition() or 0
-        if error := message.error():
-            if error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
-                raise KafkaException(error)
-            self._unread.discard((topic, partition))
-        elif topic == JOURNAL:
+    def _on_record(self, topic: str, message: Message, outbox: Outbox) -> None:
+        if topic == JOURNAL:
             self._conditions.on_journal(message.value() or b"", message.timestamp()[1] * NS_PER_MS)
         elif event := read_own(message, Event):
             if topic in SCANNED:
-                self._offsets[f"{topic}/{partition}"] = (message.offset() or 0) + 1
+                self._offsets[f"{topic}/{message.partition()}"] = (message.offset() or 0) + 1
                 report(event, outbox, time.time_ns())
             else:
                 self._conditions.on_event(event)

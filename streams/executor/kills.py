@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING
 from msgspec.structs import replace
 
 from quorum.agents.authority import MAX_AGE_NS, Authority
@@ -14,7 +14,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.streams.kafka.admin import deployment
-from quorum.streams.kafka.reading import bounds, newest_progress
+from quorum.streams.kafka.reading import Reader, bounds, newest_progress
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import CONTROL
@@ -31,12 +31,11 @@ class Kills:
         self._end = bounds(kafka, CONTROL, 0)[1]
         """A kill before this offset and that time has been obeyed by the desk, or refused for good."""
         self._deployment = deployment(kafka)
-        self._consumer = Consumer(kafka.consumer("reader"))
-        self._consumer.assign([TopicPartition(kafka.name(CONTROL), 0, OFFSET_BEGINNING)])
+        self._reader = Reader(kafka, {(CONTROL, 0): OFFSET_BEGINNING})
 
     def poll(self, book: Book, now: int) -> Iterator[Kill]:
         """Yield the kills of the last hour that the book's desk would obey. Never waits."""
-        for message in self._consumer.consume(MAX_POLL_RECORDS, 0):
+        for message in self._reader.client.consume(MAX_POLL_RECORDS, 0):  # an error on this topic must not stop orders
             command = None if message.error() else read_own(message, KillSwitchPulled)
             if command is None or command.key != book.name:
                 continue
@@ -50,4 +49,4 @@ class Kills:
                 yield Kill(min(command.occurred_at, now))
 
     def close(self) -> None:
-        self._consumer.close()
+        self._reader.close()

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Container, Iterable, Iterator, Sequence
-from contextlib import closing
 from logging import getLogger
 from typing import NamedTuple, cast
 
-from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import Message
 
 from quorum.agents.executor.messages import Request
 from quorum.schemas.base import Event, derived_event
@@ -24,14 +23,13 @@ from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.fields import as_name
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import RETRY_S, newest_first, newest_position, read_back
+from quorum.streams.kafka.reading import RETRY_S, Reader, newest_first, newest_position, read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
 from quorum.streams.kafka.wire import EXECUTORS, FILLS, ORDERS, headers_of, key_of
 from quorum.streams.monitoring import metrics
 
-MAX_POLL_RECORDS = 500
 SETTLE_S = 60.0
 """How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
 REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook/lost-topic.md'
@@ -112,8 +110,8 @@ def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | Non
 
 def _await_commits(kafka: Kafka, topic: str, partition: int) -> None:
     """Wait until all that is committed can be read. Another book's open transaction hides every record after it."""
-    with closing(Consumer(kafka.consumer("reader") | {"isolation.level": "read_uncommitted"})) as consumer:
-        _, written = consumer.get_watermark_offsets(TopicPartition(kafka.name(topic), partition), TIMEOUT_S)
+    with Reader(kafka, isolation_level="read_uncommitted") as reader:
+        _, written = reader.bounds(topic, partition)
     until = time.monotonic() + SETTLE_S
     while bounds_of(kafka, [(topic, partition)])[topic, partition][1] < written:
         if time.monotonic() > until:
@@ -127,8 +125,6 @@ def _belongs(event: Event, topic: str, book: str) -> bool:
 
 def _requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
     for message in messages:
-        if (error := message.error()) is not None:
-            raise KafkaException(error)
         try:
             event = decode(message.value() or b"")
         except RefusedError as refusal:
@@ -144,23 +140,20 @@ class Orders:
     def __init__(self, kafka: Kafka, book: str, offset: int, orphaned: Container[str] = ()) -> None:
         """Start at `offset`. `orphaned` are orders whose placements the executor's history has left out."""
         self._book, self._orphaned = book, orphaned
-        self._consumer = Consumer(kafka.consumer("reader"))
-        self._consumer.assign([TopicPartition(kafka.name(ORDERS), partition_of(book), offset)])
+        self._reader = Reader(kafka, {(ORDERS, partition_of(book)): offset})
 
     def poll(self, wait_s: float) -> list[Request]:
-        """Return the new requests as soon as there is one. Raises KafkaException.
+        """Return the new requests as soon as there is one. Raises KafkaError if the cluster fails.
 
-        Raises KafkaError if an orphaned order turns up: without a new look at the history, it would be placed again.
+        It also does if an orphaned order turns up: without a new look at the history, it would be placed again.
         """
-        first = self._consumer.poll(wait_s)
-        messages = [] if first is None else [first, *self._consumer.consume(MAX_POLL_RECORDS, 0)]
-        requests = list(_requests(messages, self._book))
+        requests = list(_requests(self._reader.poll(wait_s), self._book))
         if any(each.id in self._orphaned for each in requests):
             raise KafkaError(f"an order that was already placed is back on topic {ORDERS}")
         return requests
 
     def close(self) -> None:
-        self._consumer.close()
+        self._reader.close()
 
 
 class FencedLog:

@@ -10,6 +10,7 @@ import secrets
 import threading
 import time
 from contextlib import closing
+from functools import partial
 from logging import getLogger
 
 from confluent_kafka import KafkaException
@@ -36,6 +37,7 @@ from quorum.streams.monitoring.logs import printable
 from quorum.streams.monitoring.metrics import REGISTRY
 from quorum.streams.ops.bookview import SILENT_NS
 from quorum.streams.shutdown import end_process
+from quorum.streams.supervision import restart_on_failure
 
 PART = "venue"
 IDLE_S = 0.1
@@ -108,16 +110,14 @@ class VenueExecutor:
             if reason := disagreement(self._book, self._name, registry):
                 raise BookError(reason)
             threading.Thread(target=self._watch, args=(stopping,), name="watchdog", daemon=True).start()
-            while not stopping.is_set():
-                self._silent_s = 0
-                try:
-                    self._execute(stopping)
-                except (KafkaException, KafkaError, VenueError) as error:
-                    self._problem = str(error)
-                    log.warning("restarting after a failure", extra={"part": PART, "error": self._problem})
-                    stopping.wait(self._health.restarting(PART, self._problem))
+            work, only = partial(self._execute, stopping), (KafkaException, KafkaError, VenueError)
+            restart_on_failure(self._kafka, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
+
+    def _on_failure(self, reason: str) -> None:
+        self._problem = reason
 
     def _execute(self, stopping: threading.Event) -> None:
+        self._silent_s = 0
         book = self._book.name
         self._yield_to_successor()
         fenced = FencedLog(self._kafka, book, self._name)

@@ -16,15 +16,15 @@ from operator import itemgetter
 from typing import Any, Literal
 
 import msgspec
-from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
+from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.topics import Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.letters import Record
-from quorum.streams.kafka.reading import blocked
+from quorum.streams.kafka.reading import Reader, blocked
 from quorum.streams.kafka.records import report_skipped
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import CONTROL
@@ -101,8 +101,8 @@ class Inputs:
                 at = begin
             name = kafka.name(topic)
             self._sources[name, n] = _Source(TopicPartition(name, n, at), topic, at, high, at)
-        settings = kafka.consumer("sequencer-inputs", enable_partition_eof=True, reconnect_backoff_max_ms=1_000)
-        self._consumer = Consumer(settings | {"queued.max.messages.kbytes": 16_384})
+        settings: dict[str, Any] = {"reconnect_backoff_max_ms": 1_000, "queued_max_messages_kbytes": 16_384}
+        self._consumer = Reader(kafka, group="sequencer-inputs", finds_ends=True, **settings).client
         self._consumer.assign([source.at for source in self._sources.values()])
         self._update_incomplete()
 

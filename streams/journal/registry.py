@@ -9,10 +9,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterable
 from logging import getLogger
-from typing import cast
-
-from confluent_kafka import Consumer, KafkaException, TopicPartition
-from confluent_kafka import KafkaError as Code
 
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
@@ -20,6 +16,7 @@ from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import BOOKS
@@ -39,8 +36,8 @@ class Registry:
         self._books = tuple(self._running.values())
         self._retired: frozenset[str] = frozenset()
         self._started_at: dict[str, int] = {}
-        self._consumer: Consumer | None = None
-        self._next = dict.fromkeys(range(PARTITIONS), 0)
+        self._reader: Reader | None = None
+        self._next = {(BOOKS, n): 0 for n in range(PARTITIONS)}
 
     @property
     def books(self) -> tuple[Book, ...]:
@@ -67,9 +64,9 @@ class Registry:
 
     def load(self) -> None:
         """Read the topic to its current end. Raises KafkaError if the cluster does not answer."""
-        ends = {n: high for (_, n), (_, high) in bounds_of(self._kafka, [(BOOKS, n) for n in self._next]).items()}
+        bounds = bounds_of(self._kafka, self._next)
         waited_s = 0.0
-        while any(self._next[n] < end for n, end in ends.items()):
+        while any(self._next[place] < end for place, (_, end) in bounds.items()):
             if self.refresh(POLL_S):
                 waited_s = 0.0
                 continue
@@ -84,20 +81,18 @@ class Registry:
 
     def refresh(self, wait_s: float = 0.0) -> bool:
         """Process new records. Return whether there were any."""
-        if self._consumer is None:
-            settings = self._kafka.consumer("registry", enable_partition_eof=True)
-            self._consumer = Consumer(settings | {"auto.offset.reset": "earliest"})
-            self._consumer.assign([TopicPartition(self._kafka.name(BOOKS), n, at) for n, at in self._next.items()])
-        messages = self._consumer.consume(1_000, wait_s)
-        for message in messages:
-            error = message.error()
-            if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name
-                raise KafkaException(error)
-            # The end of a partition may lie beyond its last record: transaction markers take offsets too.
-            self._next[cast("int", message.partition())] = cast("int", message.offset()) + (error is None)
-            if error is None and (event := read_own(message, Event)):
+        if self._reader is None:
+            self._reader = Reader(self._kafka, self._next, group="registry", reset="earliest", finds_ends=True)
+        try:
+            records = self._reader.gather(wait_s, 1_000)
+        except KafkaError:
+            self.close()  # the next reader repeats the records that came with the error
+            raise
+        for message in records:
+            if event := read_own(message, Event):
                 self._apply(event)
-        return bool(messages)
+        before, self._next = self._next, dict(self._reader.offsets)
+        return bool(records) or self._next != before
 
     def _apply(self, event: Event) -> None:
         if isinstance(event, BookChanged) and event.book not in self._retired:  # desks may resend it
@@ -121,6 +116,6 @@ class Registry:
 
     def close(self) -> None:
         """Disconnect."""
-        if self._consumer is not None:
-            self._consumer.close()
-            self._consumer = None
+        if self._reader is not None:
+            self._reader.close()
+            self._reader = None

@@ -17,8 +17,6 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Literal
 
-from confluent_kafka import Consumer, KafkaException, TopicPartition
-
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
@@ -35,7 +33,7 @@ from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.letters import Record
-from quorum.streams.kafka.reading import newest_progress
+from quorum.streams.kafka.reading import Reader, newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, JOURNAL, PAPER_FILLS
 from quorum.streams.monitoring.metrics import SequencerMeter
@@ -98,7 +96,7 @@ class Sequencer:
     def run(self, stopping: threading.Event) -> None:
         """Sequence until `stopping` is set.
 
-        Raises KafkaException if the cluster fails or another sequencer has taken over.
+        Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over.
         """
         self._journal.read_position()
         self._intake.deployment = deployment(self._kafka)
@@ -136,17 +134,11 @@ class Sequencer:
     def _await_command(self, stopping: threading.Event) -> bool:
         """Read only `control` until there is something to do. Return False if `stopping` was set first."""
         at = self._journal.offsets.get(CONTROL, {}).get("0", 0)
-        consumer = Consumer(self._kafka.consumer("sequencer-commands") | {"auto.offset.reset": "earliest"})
-        try:
-            consumer.assign([TopicPartition(self._kafka.name(CONTROL), 0, at)])
+        with Reader(self._kafka, {(CONTROL, 0): at}, group="sequencer-commands", reset="earliest") as reader:
             while not stopping.is_set():
-                message = consumer.poll(WAIT_S)
-                if message is not None and (error := message.error()) is not None:
-                    raise KafkaException(error)
-                if self._is_needed() or (message is not None and self._is_for_partition(head_of(message.value()))):
+                commands = reader.poll(WAIT_S, 1)
+                if self._is_needed() or any(self._is_for_partition(head_of(each.value())) for each in commands):
                     return True
-        finally:
-            consumer.close()
         return False
 
     def _is_for_partition(self, command: Head) -> bool:

@@ -14,6 +14,7 @@ from functools import partial
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
 
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, supervise
@@ -46,7 +47,7 @@ class Membership:
 
     def run(self, stopping: threading.Event) -> None:
         """Run the parts of the assigned partitions until `stopping` is set, then end them all."""
-        consumer = Consumer(self._kafka.member(self._group, self._worker, "latest"))
+        consumer = Reader(self._kafka, group=self._group, member=self._worker, reset="latest").client
         consumer.subscribe(
             [self._kafka.name(self._topic)],
             on_assign=self._on_assign,

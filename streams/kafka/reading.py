@@ -1,12 +1,12 @@
-"""Reads records back from a topic: a range of offsets, or the newest records."""
+"""Reads topics: `Reader` is the only code that connects a consumer, and the functions read ranges with it."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from logging import getLogger
-from typing import cast
+from typing import Any, Self, TypeVar, cast
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
@@ -26,6 +26,11 @@ MIN_BLOCK_OFFSETS = 64
 """Offsets searched first for the newest record. Each further block is eight times larger, up to `MAX_BLOCK_OFFSETS`."""
 MAX_BLOCK_OFFSETS = 4096
 """Maximum number of offsets per block. A whole block is held in memory."""
+MAX_RECORDS = 500
+"""Default for the number of records that one read returns."""
+Place = tuple[str, int]
+"""A topic, without the namespace, and a partition."""
+T = TypeVar("T")
 log = getLogger("quorum.reading")
 
 
@@ -35,70 +40,160 @@ def blocked(topic: str, partition: int, offset: int) -> str:
     return f"no records from {topic}/{partition} after offset {offset}; {advice}"
 
 
-def read_to_end(kafka: Kafka, consumer: Consumer, starts: Mapping[tuple[str, int], int]) -> Iterator[list[Message]]:
-    """Assign partitions at these offsets, and yield the consumer's records until each has been read to its end.
+class Reader:
+    """A consumer of committed records. It commits no offsets, and one thread at a time may use it."""
 
-    The consumer must report the ends of partitions. A partition that stays silent although the broker answers is
-    logged and left behind, so that it hides no other. Raises KafkaError if the cluster fails.
-    """
-    unfinished = {(kafka.name(topic), n): at for (topic, n), at in starts.items()}
-    consumer.incremental_assign([TopicPartition(*place, at) for place, at in unfinished.items()])
-    until = time.monotonic() + SILENCE_S
-    while unfinished:
-        messages, before = consumer.consume(1_000, RETRY_S / 2), dict(unfinished)
+    def __init__(
+        self,
+        kafka: Kafka,
+        starts: Mapping[Place, int] | None = None,
+        *,
+        group: str = "reader",
+        member: str | None = None,
+        reset: str = "error",
+        finds_ends: bool = False,
+        **settings: Any,  # noqa: ANN401 - librdkafka's own values
+    ) -> None:
+        """Connect, and read from `starts` on.
+
+        `member` is the worker's name, possibly empty, for a reader that will subscribe to `group`. `reset` says what
+        happens at an offset that is not there: error, earliest or latest. `finds_ends` keeps `at_end` up to date.
+        """
+        self._kafka = kafka
+        config = kafka.consumer(group) if member is None else kafka.member(group, member, reset)
+        settings |= {"auto_offset_reset": reset, "enable_partition_eof": finds_ends}
+        self.client = Consumer(config | {name.replace("_", "."): value for name, value in settings.items()})
+        """For what only one role does, such as pausing partitions or committing offsets."""
+        self.offsets: dict[Place, int] = {}
+        """Next offset of each partition. With `finds_ends`, it also passes the transaction markers at the end."""
+        self.at_end: set[Place] = set()
+        """Partitions that have been read to their end at least once."""
+        if starts:
+            self.assign(starts)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Disconnect."""
+        self.client.close()
+
+    def assign(self, starts: Mapping[Place, int]) -> None:
+        """Read these partitions too, from these offsets on."""
+        self.offsets |= starts
+        self.client.incremental_assign(self._partitions(starts))
+
+    def poll(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
+        """Return the next records as soon as there is one, or none after `wait_s`. Raises as `gather` does."""
+        first = self.client.poll(wait_s)
+        return (
+            [] if first is None else self._records([first, *(self.client.consume(limit - 1, 0) if limit > 1 else ())])
+        )
+
+    def gather(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
+        """Return the records that arrive within `wait_s`, or sooner if there are `limit`.
+
+        Raises KafkaError if the client reports an error. The records that came with it are lost to this reader.
+        """
+        return self._records(self.client.consume(limit, wait_s))
+
+    def read_to_end(self, starts: Mapping[Place, int]) -> Iterator[list[Message]]:
+        """Assign partitions, and yield this reader's records until each of them has been read to its end.
+
+        The reader must find ends. A partition that stays silent although the broker answers is logged and left behind,
+        so that it hides no other. Raises KafkaError if the cluster fails.
+        """
+        self.assign(starts)
+        unfinished, until = dict(starts), time.monotonic() + SILENCE_S
+        while unfinished:
+            yield self.gather(RETRY_S / 2, 1_000)
+            before = unfinished
+            unfinished = {
+                place: max(at, self.offsets[place]) for place, at in before.items() if place not in self.at_end
+            }
+            if unfinished != before:
+                until = time.monotonic() + SILENCE_S
+            elif time.monotonic() > until:
+                bounds_of(self._kafka, starts)  # raises if the broker is at fault
+                for (topic, n), at in unfinished.items():
+                    log.warning(blocked(self._kafka.name(topic), n, at))
+                return
+
+    def topic_of(self, message: Message) -> str:
+        """Return a record's topic, without the namespace."""
+        return (message.topic() or "").removeprefix(self._kafka.namespace)
+
+    def bounds(self, topic: str, partition: int) -> tuple[int, int]:
+        """Return the first available offset and the next one to be written. Raises KafkaException."""
+        place = TopicPartition(self._kafka.name(topic), partition)
+        return _once_led(lambda: self.client.get_watermark_offsets(place, TIMEOUT_S))
+
+    def offsets_at(self, times_ms: Mapping[Place, int]) -> dict[Place, int]:
+        """Return the first offset written at or after each time, where there is one. Raises KafkaException."""
+        queries, namespace = self._partitions(times_ms), self._kafka.namespace
+        found = _once_led(lambda: self.client.offsets_for_times(queries, TIMEOUT_S)) if queries else []
+        return {(each.topic.removeprefix(namespace), each.partition): each.offset for each in found if each.offset >= 0}
+
+    def _partitions(self, offsets: Mapping[Place, int]) -> list[TopicPartition]:
+        return [TopicPartition(self._kafka.name(topic), n, at) for (topic, n), at in offsets.items()]
+
+    def _records(self, messages: list[Message]) -> list[Message]:
+        records = []
         for message in messages:
-            place, error = (message.topic() or "", message.partition() or 0), message.error()
-            if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name
-                raise KafkaError(f"Kafka at {kafka.bootstrap}: {place[0]}/{place[1]}: {error.str()}")
-            if error is not None:
-                unfinished.pop(place, None)
-            elif place in unfinished:
-                unfinished[place] = max(unfinished[place], (message.offset() or 0) + 1)
-        yield [message for message in messages if message.error() is None]
-        if unfinished != before:
-            until = time.monotonic() + SILENCE_S
-        elif time.monotonic() > until:
-            bounds_of(kafka, starts)  # raises if the broker is at fault
-            for place, at in unfinished.items():
-                log.warning(blocked(*place, at))
-            return
+            error, offset = message.error(), cast("int", message.offset())
+            place = self.topic_of(message), cast("int", message.partition())
+            if error is None:
+                records.append(message)
+                self.offsets[place] = offset + 1
+            elif error.code() == Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
+                self.offsets[place] = offset
+                self.at_end.add(place)
+            else:
+                where = f"{message.topic()}/{place[1]}: " if place[0] else ""
+                raise KafkaError(f"Kafka at {self._kafka.bootstrap}: {where}{error.str()} ({error.name()})")
+        return records
+
+
+def _once_led(request: Callable[[], T]) -> T:
+    """Repeat a request while its partition has no leader, as in a new topic."""
+    until = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            return request()
+        except KafkaException as error:
+            if error.args[0].code() not in LEADERLESS or time.monotonic() > until:
+                raise
+        time.sleep(RETRY_S)
 
 
 def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None) -> Iterator[Message]:
     """Yield the committed records in [start, end), or up to the current end. Raises KafkaError if none arrive."""
-    consumer = Consumer(kafka.consumer("reader", enable_partition_eof=True) | {"auto.offset.reset": "earliest"})
-    try:
-        consumer.assign([TopicPartition(kafka.name(topic), partition, start)])
+    with Reader(kafka, {(topic, partition): start}, reset="earliest", finds_ends=True) as reader:
         while end is None or start < end:
-            message = consumer.poll(TIMEOUT_S)
-            if message is None:
+            records = reader.poll(TIMEOUT_S, 1)  # one by one, so that nothing after `end` can fail
+            if reader.at_end:
+                return
+            if not records:
                 raise KafkaError(blocked(kafka.name(topic), partition, start))
-            error = message.error()
-            if error is not None:
-                if error.code() == Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
-                    return
-                raise KafkaException(error)
-            start = cast("int", message.offset()) + 1
+            start = reader.offsets[topic, partition]
             if end is None or start <= end:
-                yield message
-    finally:
-        consumer.close()
+                yield records[0]
 
 
 def bounds(kafka: Kafka, topic: str, partition: int) -> tuple[int, int]:
     """Return the first available offset and the next one to be written."""
-    consumer = Consumer(kafka.consumer("reader"))
-    end = time.monotonic() + TIMEOUT_S
-    try:
-        while True:
-            try:
-                return consumer.get_watermark_offsets(TopicPartition(kafka.name(topic), partition), TIMEOUT_S)
-            except KafkaException as error:  # a new topic has no leader yet
-                if error.args[0].code() not in LEADERLESS or time.monotonic() > end:
-                    raise
-            time.sleep(RETRY_S)
-    finally:
-        consumer.close()
+    with Reader(kafka) as reader:
+        return reader.bounds(topic, partition)
+
+
+def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
+    """Return the first offset written at or after a time, or the end of the partition if there is none."""
+    with Reader(kafka) as reader:
+        found = reader.offsets_at({(topic, partition): since_ms})
+        return found[topic, partition] if found else reader.bounds(topic, partition)[1]
 
 
 def newest_position(kafka: Kafka, partition: int) -> Position:

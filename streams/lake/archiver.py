@@ -27,6 +27,7 @@ from quorum.schemas.errors import KafkaError, QuorumError, StoreError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, locate
@@ -81,8 +82,7 @@ class Archiver:
         """
         self._health.probe(ARCHIVER_GROUP, lambda: "" if self._archivers else "no partition is assigned")
         self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix=ARCHIVER_GROUP)
-        settings = self._kafka.member(ARCHIVER_GROUP, self._worker, "error")
-        self._consumer = Consumer(settings | {"enable.partition.eof": True})
+        self._consumer = Reader(self._kafka, group=ARCHIVER_GROUP, member=self._worker, finds_ends=True).client
         self._consumer.subscribe(
             list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
         )

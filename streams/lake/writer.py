@@ -12,11 +12,12 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka import KafkaError as ClientError
+from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.connectors.lake.kept import KafkaRecord, unpacked
 from quorum.schemas.errors import KafkaError
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, SNAPSHOTS
 
@@ -78,7 +79,7 @@ class Writer:
         self._kafka, self._topic, self._partition = kafka, topic, partition
         self._name = kafka.name(topic)
         self._plain = self._producer(queue_buffering_max_messages=1_000_000)
-        self._ends = Consumer(kafka.consumer("restore") | {"isolation.level": "read_uncommitted"})
+        self._ends = Reader(kafka, group="restore", isolation_level="read_uncommitted")
         self._errors: list[ClientError] = []
         self.at = at
         """The next offset."""
@@ -173,7 +174,7 @@ class Writer:
         """Wait until the partition ends at `at`: a marker is written later. Raises KafkaError if it ends elsewhere."""
         until = time.monotonic() + TIMEOUT_S
         while True:
-            end = self._ends.get_watermark_offsets(TopicPartition(self._name, self._partition), TIMEOUT_S)[1]
+            end = self._ends.bounds(self._topic, self._partition)[1]
             if end == self.at:
                 return
             if end > self.at or time.monotonic() > until:

@@ -24,9 +24,10 @@ from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallStarted, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import TOPICS
+from quorum.streams.kafka.reading import offset_at
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import CALLS, VERDICTS
-from quorum.streams.models.calls import CallLog, ModelCall, offset_at, read_since
+from quorum.streams.models.calls import CallLog, ModelCall, read_since
 from quorum.streams.models.recall import Key
 from quorum.streams.monitoring import metrics
 

@@ -7,18 +7,17 @@ reads back every call that was ever allowed, and two gateways never spend the sa
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Iterator
 from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
-from confluent_kafka import Consumer, KafkaException, TopicPartition
+from confluent_kafka import KafkaException
 
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted
-from quorum.streams.kafka.reading import LEADERLESS, RETRY_S, TIMEOUT_S, bounds, read_back
+from quorum.streams.kafka.reading import TIMEOUT_S, read_back
 from quorum.streams.kafka.records import header_of, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
@@ -148,21 +147,3 @@ def read_since(kafka: Kafka, topic: str, partition: int, start: int) -> Iterator
             read_own(message, Event),
             (writer or b"").decode(errors="replace"),
         )
-
-
-def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
-    """Return the first offset written at or after a time, or the end of the partition if there is none."""
-    consumer = Consumer(kafka.consumer("reader"))
-    until = time.monotonic() + TIMEOUT_S
-    try:
-        while True:
-            try:
-                found = consumer.offsets_for_times([TopicPartition(kafka.name(topic), partition, since_ms)], TIMEOUT_S)
-            except KafkaException as error:  # a new topic has no leader yet
-                if error.args[0].code() not in LEADERLESS or time.monotonic() > until:
-                    raise
-                time.sleep(RETRY_S)
-            else:
-                return found[0].offset if found[0].offset >= 0 else bounds(kafka, topic, partition)[1]
-    finally:
-        consumer.close()

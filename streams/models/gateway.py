@@ -18,7 +18,7 @@ from logging import getLogger
 from queue import SimpleQueue
 from typing import cast
 
-from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import Consumer, Message, TopicPartition
 
 from quorum.connectors.models import model_clients
 from quorum.connectors.models.budget import CappedBudget
@@ -32,6 +32,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
 from quorum.streams.kafka.letters import Record, refusal
 from quorum.streams.kafka.publisher import Publisher
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import REQUESTS
 from quorum.streams.models.accounts import Accounts, ModelClients, Opened, alert_of, drained
@@ -145,20 +146,22 @@ class Gateway:
         In a rehearsal, also raises what `ReplayGateway.answer` raises.
         """
         self._publisher = Publisher(self._kafka)
-        self._consumer = Consumer(self._kafka.member(GROUP, self._worker, "earliest"))
+        self._reader = Reader(self._kafka, group=GROUP, member=self._worker, reset="earliest")
         topic = self._kafka.name(REQUESTS)
-        self._consumer.subscribe([topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
+        self._reader.client.subscribe(
+            [topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost
+        )
         try:
             while not stopping.is_set():
                 self._turn()
             self._drain()
         finally:
             self._accounts.end()
-            self._consumer.close()
+            self._reader.close()
 
     def _turn(self) -> None:
-        first = self._consumer.poll(BUSY_WAIT_S if len(self._asking) or self._deferred_requests else IDLE_WAIT_S)
-        for message in [] if first is None else [first, *self._consumer.consume(MAX_POLL_RECORDS - 1, 0)]:
+        wait_s = BUSY_WAIT_S if len(self._asking) or self._deferred_requests else IDLE_WAIT_S
+        for message in self._reader.poll(wait_s, MAX_POLL_RECORDS):
             self._process(message)
         for opened in self._accounts.opened():
             self._admit(opened)
@@ -184,9 +187,6 @@ class Gateway:
             time.sleep(BUSY_WAIT_S)
 
     def _process(self, message: Message) -> None:
-        error = message.error()
-        if error is not None:
-            raise KafkaException(error)
         place = cast("int", message.partition()), cast("int", message.offset())
         self._offset_tracker.add(*place)
         record = Record(REQUESTS, *place, message.timestamp()[1], message.value())
@@ -328,7 +328,9 @@ class Gateway:
         moved = {partition: at for partition, at in positions.items() if self._committed.get(partition) != at}
         if moved:
             topic = self._kafka.name(REQUESTS)
-            self._consumer.commit(offsets=[TopicPartition(topic, partition, at) for partition, at in moved.items()])
+            self._reader.client.commit(
+                offsets=[TopicPartition(topic, partition, at) for partition, at in moved.items()]
+            )
             self._committed |= moved
 
     def _on_assign(self, _: Consumer, partitions: Sequence[TopicPartition]) -> None:

@@ -6,39 +6,33 @@ It saves nothing. After a start it rebuilds the features from the journal, and a
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from logging import getLogger
-
-from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from collections.abc import Callable, Sequence
 
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import bars_until_warm
-from quorum.crashes import note_crash
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of, model_sha256
-from quorum.schemas.errors import BookError, QuorumError
+from quorum.schemas.errors import BookError
 from quorum.storage.archive.history import CLOSED_NS, ROUND_THE_CLOCK
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import Author, LivePredictor
 from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.denials import explain_failure
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import bounds
+from quorum.streams.kafka.reading import Reader, bounds, offset_at
 from quorum.streams.kafka.records import entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL
-from quorum.streams.models.calls import offset_at
+from quorum.streams.monitoring.health import Health
+from quorum.streams.supervision import restart_on_failure
 
 POLL_S = 0.2
-RETRY_S = 5.0
 END_S = 2.0
 """How long shutdown waits for a model that is busy."""
 MAX_POLL_RECORDS = 2_000
 SETTLED = 20
 """Multiple of the features' warm-up that a start reads. Wilder's average then keeps 2e-9 of its seed."""
-log = getLogger("quorum.predictor")
 
 
 class Predictors:
@@ -70,41 +64,34 @@ class Predictors:
 
     def _serve(self, book: Book, code: Code, ended: threading.Event) -> None:
         """Answer for a book. If its model cannot be loaded, tell the book once, and keep trying."""
-        has_reported = False
-        while not ended.is_set():
+        has_reported, name = False, f"model of {book.name}"
+        health = Health(name)  # not the worker's, which one book's model must not make unhealthy
+
+        def work() -> None:
+            nonlocal has_reported
+            publisher = Publisher(self._kafka, self._clock)
+            health.running(name)
             try:
-                publisher = Publisher(self._kafka, self._clock)
-                try:
-                    self._follow(book, LivePredictor(book, code), publisher, ended)
-                except BookError as error:
-                    if not has_reported:
-                        now, reason = self._clock(), for_topic(error).removeprefix(f"{code.file}: ")
-                        _publish(publisher, [Author(book, code).failed(reason, now, now)])
-                    has_reported = True
-                    raise
-            except (KafkaException, QuorumError, OSError) as error:
-                reason = explain_failure(self._kafka, "gateway", error)
-                log.warning("restarting after a failure", extra={"book": book.name, "error": reason})
-                ended.wait(RETRY_S)
-            except Exception:  # noqa: BLE001 - the model must not stay silent for good
-                note_crash(f"model of {book.name}")
-                ended.wait(RETRY_S)
+                self._follow(book, LivePredictor(book, code), publisher, ended)
+            except BookError as error:
+                if not has_reported:
+                    now, reason = self._clock(), for_topic(error).removeprefix(f"{code.file}: ")
+                    _publish(publisher, [Author(book, code).failed(reason, now, now)])
+                has_reported = True
+                raise
+
+        restart_on_failure(self._kafka, health, name, work, ended)
 
     def _follow(self, book: Book, predictor: LivePredictor, publisher: Publisher, ended: threading.Event) -> None:
         kafka, partition = self._kafka, partition_of(book.name)
         since_ms = (self._clock() - _lookback_ns(book, predictor.features.graph)) // NS_PER_MS
         start, end = offset_at(kafka, JOURNAL, partition, max(0, since_ms)), bounds(kafka, JOURNAL, partition)[1]
-        consumer = Consumer(kafka.consumer("reader"))
-        try:
-            consumer.assign([TopicPartition(kafka.name(JOURNAL), partition, start)])
+        with Reader(kafka, {(JOURNAL, partition): start}) as reader:
             while not ended.is_set():
-                if (first := consumer.poll(POLL_S)) is not None:
-                    messages = [first, *consumer.consume(MAX_POLL_RECORDS, 0)]
-                    predictor.read(_entries(messages))
-                    if (messages[-1].offset() or 0) >= end:  # the clock adds a record every second
+                if records := reader.poll(POLL_S, MAX_POLL_RECORDS):
+                    predictor.read(entry for record in records for entry in entries_of(record))
+                    if (records[-1].offset() or 0) >= end:  # the clock adds a record every second
                         _publish(publisher, predictor.answers(self._clock))
-        finally:
-            consumer.close()
 
 
 def _lookback_ns(book: Book, graph: Graph) -> int:
@@ -112,13 +99,6 @@ def _lookback_ns(book: Book, graph: Graph) -> int:
     bars = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
     open_ns = max(NS_PER_DAY, SETTLED * bars * book.features.bar_s * NS_PER_S)
     return open_ns + (0 if book.periods_per_year >= ROUND_THE_CLOCK else CLOSED_NS)
-
-
-def _entries(messages: Sequence[Message]) -> Iterator[Event]:
-    for message in messages:
-        if error := message.error():
-            raise KafkaException(error)
-        yield from entries_of(message)
 
 
 def _publish(publisher: Publisher, events: Sequence[Event]) -> None:

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import TypeVar
 
 import msgspec
-from confluent_kafka import Consumer, Message, TopicPartition
+from confluent_kafka import Message
 
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
@@ -31,7 +31,7 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.reading import Reader, newest_first
 from quorum.streams.kafka.records import JournalRecord, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, CONTROL, DEAD_LETTERS, FILL_TOPICS, JOURNAL, ORDERS, PROGRESS
@@ -67,7 +67,7 @@ def command(kafka: Kafka, unsigned: Command, wait_s: float, *, sign: bool = True
     publisher = Publisher(kafka)
     publisher.send(event)
     publisher.confirm()
-    starts = [TopicPartition(kafka.name(topic), n, high) for (topic, n), (_, high) in bounds.items()]
+    starts = {place: high for place, (_, high) in bounds.items()}
     for message in _records(kafka, starts, until):
         found = (_in_journal if message.topic() == kafka.name(JOURNAL) else _refusal)(message, event.id)
         if found is not None:
@@ -152,19 +152,11 @@ def positions_of(kafka: Kafka, book: str) -> dict[str, Decimal]:
     return {name: event.quantity for name, event in newest.items() if event.quantity and event.seq > flat_at}
 
 
-def _records(kafka: Kafka, starts: list[TopicPartition], until: float) -> Iterator[Message]:
+def _records(kafka: Kafka, starts: dict[tuple[str, int], int], until: float) -> Iterator[Message]:
     """Yield the records from these offsets on, until the time is up."""
-    consumer = Consumer(kafka.consumer("operator") | {"auto.offset.reset": "earliest"})
-    try:
-        consumer.assign(starts)
+    with Reader(kafka, starts, group="operator", reset="earliest") as reader:
         while time.monotonic() < until:
-            for message in consumer.consume(1_000, POLL_S):
-                error = message.error()
-                if error is not None:
-                    raise KafkaError(f"Kafka at {kafka.bootstrap}: {error.str()}")
-                yield message
-    finally:
-        consumer.close()
+            yield from reader.gather(POLL_S, 1_000)
 
 
 def _in_journal(message: Message, event_id: str) -> Outcome | None:

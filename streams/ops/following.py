@@ -13,8 +13,7 @@ from collections.abc import Iterator, Mapping
 from logging import getLogger
 from operator import attrgetter
 
-from confluent_kafka import Consumer, Message
-from confluent_kafka import KafkaError as Code
+from confluent_kafka import Message
 from msgspec.structs import replace
 
 from quorum.formats import moment
@@ -22,7 +21,7 @@ from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import book_of
-from quorum.schemas.errors import BookError, KafkaError
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired, SoftwareChanged
 from quorum.schemas.events.operations import (
@@ -36,7 +35,7 @@ from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_back, read_to_end
+from quorum.streams.kafka.reading import Reader, offset_at, read_back
 from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import (
@@ -49,7 +48,6 @@ from quorum.streams.kafka.wire import (
     REQUESTS,
     Position,
 )
-from quorum.streams.models.calls import offset_at
 from quorum.streams.ops.overview import Overview
 
 MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
@@ -76,9 +74,7 @@ class Follower:
 
     def __init__(self, kafka: Kafka, history_s: float) -> None:
         self._kafka, self._history_ns = kafka, int(history_s * NS_PER_S)
-        self._topics = {kafka.name(topic): topic for topic in _READ}
-        settings = kafka.consumer("watcher", enable_partition_eof=True) | {"auto.offset.reset": "earliest"}
-        self._consumer = Consumer(settings)
+        self._reader = Reader(kafka, group="watcher", reset="earliest", finds_ends=True)
         self.timelines: dict[str, Timeline] = {}
         self.overview = Overview()
         """Shows how far each desk is behind its journal."""
@@ -94,21 +90,17 @@ class Follower:
 
     def close(self) -> None:
         """Close the connection."""
-        self._consumer.close()
+        self._reader.close()
 
     def catch_up(self) -> None:
         """Read everything up to now. Raises KafkaError if the cluster does not answer."""
         starts, skipped = self._starts()
         self._skipped = {book: seq for position in skipped.values() for book, seq in position.seqs.items()}
         self._journaled.update(self._skipped)
-        for messages in read_to_end(
-            self._kafka, self._consumer, {place: at for place, at in starts.items() if place[0] != JOURNAL}
-        ):
+        for messages in self._reader.read_to_end({place: at for place, at in starts.items() if place[0] != JOURNAL}):
             self._sort(messages)
         self._add_skipped_inputs(skipped)
-        for messages in read_to_end(
-            self._kafka, self._consumer, {place: at for place, at in starts.items() if place[0] == JOURNAL}
-        ):
+        for messages in self._reader.read_to_end({place: at for place, at in starts.items() if place[0] == JOURNAL}):
             self.apply(messages)
         for book, timeline in list(self.timelines.items()):
             try:
@@ -120,7 +112,7 @@ class Follower:
 
     def poll(self) -> list[Message]:
         """Return the records that arrive within a moment. Raises KafkaError."""
-        return [message for message in self._consumer.consume(1_000, POLL_S) if not self._is_end(message)]
+        return self._reader.gather(POLL_S, 1_000)
 
     def apply(self, messages: list[Message]) -> None:
         """Add records to the timelines."""
@@ -161,7 +153,7 @@ class Follower:
     def _sort(self, messages: list[Message]) -> None:
         """Decode records, and queue their events by book."""
         for message in messages:
-            topic = self._topics[message.topic() or ""]
+            topic = self._reader.topic_of(message)
             if topic == JOURNAL:
                 self._on_journal(message)
             elif (event := read_own(message, Event)) and TOPIC_OF[type(event)] == topic:
@@ -227,12 +219,6 @@ class Follower:
                         inputs[book].append(event)
         for book, events in inputs.items():
             self._pending[book] += list(_positioned(events, self._pending[book], self._skipped[book]))
-
-    def _is_end(self, message: Message) -> bool:
-        error = message.error()
-        if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
-            raise KafkaError(f"Kafka: {error.str()}")
-        return error is not None
 
 
 def _positioned(inputs: list[Event], outputs: list[Event], last: int) -> Iterator[Event]:

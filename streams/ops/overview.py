@@ -7,17 +7,16 @@ records are read, so older facts may be missing; `Overview.partial` shows where.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from itertools import chain
 from typing import Any, Self, get_args
 
-from confluent_kafka import Consumer, Message, TopicPartition
-from confluent_kafka import KafkaError as Code
+from confluent_kafka import Message
 
 from quorum.reports.projection import PROJECTED
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.codec import decode
-from quorum.schemas.errors import KafkaError, RefusedError
+from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import (
     BookPaused,
@@ -42,7 +41,7 @@ from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import TOPICS, TOPICS_OF
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_to_end
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import header_of, position_of, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILL_TOPICS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
@@ -66,7 +65,6 @@ JOURNAL_NEWEST = 8
 """Number of offsets to search for a journal partition's newest record, because transactions leave markers."""
 CLOCKS_MS = 60_000
 """Maximum difference between the clocks of desk and executor, in ms."""
-TIMEOUT_S = 15.0
 _STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
 """Topics whose older records may concern something that is still open."""
 _PARTITIONS = {topic.name: topic.partitions for topic in TOPICS}
@@ -219,8 +217,7 @@ class Watcher:
         """`newest` maps the topics to read to their number of newest offsets; by default `NEWEST`."""
         self._kafka = kafka
         self._newest = NEWEST if newest is None else newest
-        self._names = {kafka.name(topic): topic for topic in (JOURNAL, *self._newest)}
-        self._consumer = _consumer(kafka)
+        self._reader = _reader(kafka)
         self._journal_read = dict.fromkeys(range(_PARTITIONS[JOURNAL]), 0)
         self.overview = Overview()
 
@@ -238,16 +235,13 @@ class Watcher:
             starts[place] = min(at, starts[place])
         settings = {place: starts.pop(place) for place in places if place[0] == BOOKS}
         for each in (settings, starts):
-            for message in self._read(self._consumer, each):
-                self._process(self._names[message.topic() or ""], message)
+            for message in chain.from_iterable(self._reader.read_to_end(each)):
+                self._process(message)
         self._read_journal_ends()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._consumer.close()
-
-    def _read(self, consumer: Consumer, starts: Mapping[tuple[str, int], int]) -> Iterator[Message]:
-        return chain.from_iterable(read_to_end(self._kafka, consumer, starts))
+        self._reader.close()
 
     def _since_yesterday(self) -> dict[tuple[str, int], int]:
         """Return the offsets at which yesterday's `portfolio` records begin.
@@ -256,10 +250,7 @@ class Watcher:
         """
         now = time.time_ns()
         yesterday_ms = (now - now % NS_PER_DAY - NS_PER_DAY) // NS_PER_MS
-        name = self._kafka.name(PORTFOLIO)
-        queries = [TopicPartition(name, n, yesterday_ms) for n in range(_PARTITIONS[PORTFOLIO])]
-        found = self._consumer.offsets_for_times(queries, TIMEOUT_S)
-        return {(PORTFOLIO, each.partition): each.offset for each in found if each.offset >= 0}
+        return self._reader.offsets_at({(PORTFOLIO, n): yesterday_ms for n in range(_PARTITIONS[PORTFOLIO])})
 
     def _since_orders(self, starts: Mapping[tuple[str, int], int]) -> dict[tuple[str, int], int]:
         """Return the offsets at which the fills begin that may answer the orders read from `starts` on.
@@ -270,27 +261,18 @@ class Watcher:
         if not orders or (PAPER_FILLS, 0) not in starts:
             return {}
         oldest: dict[int, int] = {}
-        consumer = _consumer(self._kafka)
-        try:
-            for message in self._read(consumer, orders):
+        with _reader(self._kafka) as reader:
+            for message in chain.from_iterable(reader.read_to_end(orders)):
                 oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
-            queries = [TopicPartition(self._kafka.name(topic), *at) for topic in FILL_TOPICS for at in oldest.items()]
-            found = consumer.offsets_for_times(queries, TIMEOUT_S) if queries else []
-        finally:
-            consumer.close()
-        return {(self._names[each.topic], each.partition): each.offset for each in found if each.offset >= 0}
+            return reader.offsets_at({(topic, n): at_ms for topic in FILL_TOPICS for n, at_ms in oldest.items()})
 
     def follow(self, seconds: float) -> None:
         """Process new records for up to `seconds`, then update how far the journals reach."""
-        for message in self._consumer.consume(10_000, seconds):
-            error = message.error()
-            if error is None:
-                self._process(self._names[message.topic() or ""], message)
-            elif error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
-                raise KafkaError(f"Kafka at {self._kafka.bootstrap}: {error.str()}")
+        for message in self._reader.gather(seconds, 10_000):
+            self._process(message)
         self._read_journal_ends()
 
-    def _process(self, topic: str, message: Message) -> None:
+    def _process(self, message: Message) -> None:
         kind = header_of(message, "type")
         if kind is not None and kind not in _HANDLED_TYPES:
             return
@@ -299,7 +281,7 @@ class Watcher:
         except RefusedError:
             report_skipped(message, "a record that is not an event")
             return
-        if self.overview.trusts(topic, event):
+        if self.overview.trusts(self._reader.topic_of(message), event):
             self.overview.apply(event)
 
     def _read_journal_ends(self) -> None:
@@ -311,14 +293,11 @@ class Watcher:
                 self._journal_read[n] = high
         if not starts:
             return
-        consumer = _consumer(self._kafka)
-        try:
-            for message in self._read(consumer, starts):
+        with _reader(self._kafka) as reader:
+            for message in chain.from_iterable(reader.read_to_end(starts)):
                 if (position := position_of(message)) is not None:
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
-        finally:
-            consumer.close()
 
 
-def _consumer(kafka: Kafka) -> Consumer:
-    return Consumer(kafka.consumer("watcher", enable_partition_eof=True) | {"auto.offset.reset": "earliest"})
+def _reader(kafka: Kafka) -> Reader:
+    return Reader(kafka, group="watcher", reset="earliest", finds_ends=True)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
 from typing import cast
 
-from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import Message, TopicPartition
 
 from quorum.agents.agent import NEVER
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_event
@@ -30,7 +30,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import newest_position, read_back
+from quorum.streams.kafka.reading import Reader, newest_position, read_back
 from quorum.streams.kafka.records import entries_of, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
@@ -41,8 +41,6 @@ from quorum.streams.paper.account import Answer, Order, PaperBook, snapshot_key
 from quorum.streams.paper.state import Offsets
 
 SNAPSHOT_EVERY_S = 30.0
-MAX_POLL_RECORDS = 500
-"""Maximum number of records processed before the results are produced."""
 LONGEST_WAIT_S = 0.2
 LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
@@ -89,19 +87,16 @@ class PaperExecutor:
         return self._books
 
     def run(self, stopping: threading.Event) -> None:
-        """Execute until `stopping` is set. Raises KafkaException if the cluster fails or another takes over."""
+        """Execute until `stopping` is set. Raises if the cluster fails or another executor takes over."""
         self._producer = open_transactions(self._kafka, f"executor-{self._partition}")
         self._recover()
         self._next_snapshot = time.monotonic() + self._snapshot_every_s
-        self._consumer = Consumer(self._kafka.consumer("executor-inputs"))
-        try:
-            self._assign()
+        starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
+        with Reader(self._kafka, starts, group="executor-inputs") as self._reader:
             while not stopping.is_set():
                 self._turn()
             self._save()
             self._snapshots.finish()
-        finally:
-            self._consumer.close()
 
     # Recovery
 
@@ -139,20 +134,12 @@ class PaperExecutor:
         preset = self._preset_books.get(name)  # only a rehearsal has one
         return PaperBook(name, preset, is_live=preset is None)
 
-    def _assign(self) -> None:
-        places = [
-            TopicPartition(self._kafka.name(topic), self._partition, offset)
-            for topic, offset in self._next_offsets.items()
-        ]
-        self._consumer.assign(places)
-
     # One turn
 
     def _turn(self) -> None:
         """Process new records, and produce the answers that are due."""
         due = min((book.due for book in self._books.values()), default=NEVER)
-        first = self._consumer.poll(min(max((due - self._clock()) / NS_PER_S, 0.0), LONGEST_WAIT_S))
-        for message in [] if first is None else [first, *self._consumer.consume(MAX_POLL_RECORDS - 1, 0)]:
+        for message in self._reader.poll(min(max((due - self._clock()) / NS_PER_S, 0.0), LONGEST_WAIT_S)):
             self._process(message)
         for book in list(self._books.values()):
             if book.has_unexpected_orders:
@@ -168,9 +155,6 @@ class PaperExecutor:
             self._save()
 
     def _process(self, message: Message) -> None:
-        error = message.error()
-        if error is not None:
-            raise KafkaException(error)
         topic, offset = self._topics[cast("str", message.topic())], cast("int", message.offset())
         self._next_offsets[topic] = offset + 1
         for event in _events(topic, message):
@@ -286,7 +270,7 @@ class PaperExecutor:
         for book in skipped:
             book.reread_from = None
         self._next_offsets[JOURNAL] = back
-        self._consumer.seek(TopicPartition(self._kafka.name(JOURNAL), self._partition, back))
+        self._reader.client.seek(TopicPartition(self._kafka.name(JOURNAL), self._partition, back))
 
     def _save(self) -> None:
         """Save every book's state. If saving fails, the failure is reported and the previous state remains in use.

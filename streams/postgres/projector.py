@@ -7,19 +7,18 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, nullcontext
+from contextlib import nullcontext
 from logging import getLogger
-from typing import cast
 
 import psycopg
-from confluent_kafka import Consumer, KafkaException, Message, TopicCollection, TopicPartition
-from confluent_kafka import KafkaError as Code
+from confluent_kafka import KafkaException, Message, TopicCollection
 
 from quorum.schemas.base import Event
 from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.admin import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL
@@ -76,12 +75,13 @@ class Projector:
         with self.tables.transaction():
             bounds = bounds_of(self._kafka, ALL_PARTITIONS)  # under the lock, so no stored offset is newer
             offsets = self._start(bounds)
-        with closing(Consumer(self._kafka.consumer("reader", enable_partition_eof=True))) as consumer:
-            consumer.assign([TopicPartition(self._kafka.name(topic), n, at) for (topic, n), at in offsets.items()])
+        with Reader(self._kafka, offsets, finds_ends=True) as reader:
             while _topic_ids(self._kafka) == self._origin:
                 for _ in range(CHECK_POLLS):
-                    if messages := consumer.consume(BATCH_SIZE, POLL_S):
-                        offsets |= self._write(messages)
+                    records = reader.gather(POLL_S, BATCH_SIZE)
+                    if records or reader.offsets != offsets:
+                        self._write(reader, records)
+                        offsets = dict(reader.offsets)
                     yield all(offsets[partition] >= end for partition, (_, end) in bounds.items())
         raise KafkaError("the topics were deleted and created again; replace the rows with --rebuild")
 
@@ -107,27 +107,19 @@ class Projector:
         self.tables.advance(offsets)
         return offsets
 
-    def _write(self, messages: Sequence[Message]) -> dict[Partition, int]:
-        """Write the rows of these records together with the next offsets, and return those."""
+    def _write(self, reader: Reader, records: Sequence[Message]) -> None:
+        """Write the rows of these records together with the reader's next offsets."""
         events: list[Event] = []
-        offsets: dict[Partition, int] = {}
         with self.tables.transaction():
-            for message in messages:
-                error = message.error()
-                if error is not None and error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name
-                    raise KafkaException(error)
-                topic = cast("str", message.topic()).removeprefix(self._kafka.namespace)
-                number, offset = cast("int", message.partition()), cast("int", message.offset())
-                # The end of a partition may lie beyond its last record: transaction markers take offsets too.
-                offsets[topic, number] = offset + (error is None)
-                if error is None and message.value():
+            for message in records:
+                topic, number, offset = reader.topic_of(message), message.partition(), message.offset()
+                if message.value():
                     entries = _events_of(topic, message)
                     if not entries:
                         self.tables.add_gap(f"{topic}/{number}/{offset}", "this version of Quorum cannot read it")
                     events += [entry for entry in entries if READ_FROM.get(type(entry)) == topic]
             self.tables.insert(events)
-            self.tables.advance(offsets)
-        return offsets
+            self.tables.advance(reader.offsets)
 
 
 def _events_of(topic: str, message: Message) -> list[Event]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing
 from decimal import Decimal
 from functools import partial
 from logging import getLogger
@@ -16,7 +15,7 @@ from typing import Protocol
 
 import msgspec
 import pyarrow as pa
-from confluent_kafka import Consumer, KafkaException, TopicPartition
+from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.connectors.models.budget import ALL, CapAlert, CappedBudget, OverBudgetError
 from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost, readable
@@ -28,7 +27,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.texts import SentimentMeasured
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.schemas.topics import TOPIC_OF, TOPICS
-from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka import reading
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.limits import Circuit
@@ -81,8 +80,8 @@ class KafkaSpending:
 
         Raises KafkaException if Kafka fails, KafkaError if the value is damaged.
         """
-        with closing(self._consumer()) as consumer:
-            (committed,) = consumer.committed([TopicPartition(self._kafka.name(TOPIC), 0)], TIMEOUT_S)
+        with reading.Reader(self._kafka, group=GROUP) as reader:
+            (committed,) = reader.client.committed([TopicPartition(self._kafka.name(TOPIC), 0)], TIMEOUT_S)
         if committed.error is not None:
             raise KafkaException(committed.error)
         try:
@@ -96,14 +95,11 @@ class KafkaSpending:
     def write(self, spent: Spent) -> None:
         """Store a value. Raises KafkaException if Kafka does not accept it."""
         metadata = msgspec.json.encode(spent).decode()
-        with closing(self._consumer()) as consumer:
+        with reading.Reader(self._kafka, group=GROUP) as reader:
             position = TopicPartition(self._kafka.name(TOPIC), 0, 0, metadata)
-            (committed,) = consumer.commit(offsets=[position], asynchronous=False)
+            (committed,) = reader.client.commit(offsets=[position], asynchronous=False)
         if committed.error is not None:
             raise KafkaException(committed.error)
-
-    def _consumer(self) -> Consumer:
-        return Consumer(self._kafka.consumer(GROUP))
 
 
 def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasured]:
@@ -115,7 +111,7 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
     found: dict[str, SentimentMeasured] = {}
     partitions = next(topic.partitions for topic in TOPICS if topic.name == TOPIC)
     for partition in range(partitions):
-        for block in newest_first(kafka, TOPIC, partition):
+        for block in reading.newest_first(kafka, TOPIC, partition):
             events = [event for each in block if (event := read_own(each, SentimentMeasured))]
             found |= {event.id: event for event in events if event.lexicon == NAME}
             if events and events[0].occurred_at < occurred_at:

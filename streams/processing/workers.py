@@ -11,7 +11,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 from logging import getLogger
 from pathlib import Path
@@ -19,7 +19,7 @@ from typing import Any, Literal, NamedTuple, cast
 
 import faust
 import msgspec
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import TopicPartition
 from faust.assignor.partition_assignor import PartitionAssignor
 from faust.types import TP
 
@@ -32,6 +32,7 @@ from quorum.streams.kafka.faust.fetching import FetchConsumer, Fetched, FetchTra
 from quorum.streams.kafka.faust.running import COMMIT_S, make_app, run_app
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.metrics import PROCESSED, PROCESSED_LATE, PROCESSED_REFUSED
 from quorum.streams.processing.windows import Mark, Place, Windows, bar_windows, sentiment_windows
@@ -272,9 +273,9 @@ class ProcessingPart:
         if not places:
             return {}
         bounds = bounds_of(self._kafka, places)
-        with closing(Consumer(self._kafka.consumer(self._group))) as consumer:
+        with Reader(self._kafka, group=self._group) as reader:
             queries = [TopicPartition(self._kafka.name(topic), n) for topic, n in places]
-            committed = {(each.topic, each.partition): each for each in consumer.committed(queries, TIMEOUT_S)}
+            committed = {(each.topic, each.partition): each for each in reader.client.committed(queries, TIMEOUT_S)}
         found = {}
         for place in places:
             position = committed[self._kafka.name(place[0]), place[1]]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
 from typing import cast
 
-from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import Message, Producer
 from msgspec.structs import replace
 
 from quorum.agents.agent import NEVER
@@ -36,6 +36,7 @@ from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.sequencer import INPUTS
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.letters import Record
+from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import header_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import FILLS, PROGRESS, REQUESTS, headers_of, key_of
@@ -88,13 +89,13 @@ class RehearsalExecutor(PaperExecutor):
         return 0  # on archive time, no order is late
 
     def _process(self, message: Message) -> None:
-        if message.error() is None and message.key() == passed_key(self._book.name).encode():
+        if message.key() == passed_key(self._book.name).encode():
             self._next_offsets[PROGRESS] = cast("int", message.offset()) + 1
             passed = decode_own(message.value() or b"")
             row = header_of(message, ROW)
             self._book.advance_exchange(passed.observed_at, decode_own(row) if row else None)
             self._last_cause = passed.id
-        elif message.error() is not None or message.key() != snapshot_key(self._book.name).encode():
+        elif message.key() != snapshot_key(self._book.name).encode():
             super()._process(message)
 
 
@@ -110,7 +111,6 @@ class RehearsalSequencer:
         self._name, self._on_progress = book.name, on_progress
         self._places = [(topic.name, n) for topic in INPUTS for n in range(topic.partitions)]
         self._places += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
-        self._topics = {kafka.name(topic): topic for topic, _ in self._places}
         self._publisher = Producer(kafka.producer() | {"linger.ms": 5})
         self._archive = _in_order(source, book.mark_every_min * NS_PER_MIN)
         self._published = self._consumed = 0
@@ -133,16 +133,12 @@ class RehearsalSequencer:
         """Set when the archive is finished."""
 
     def run(self, stopping: threading.Event) -> None:
-        """Sequence until `stopping` is set. Raises KafkaException if the cluster fails."""
+        """Sequence until `stopping` is set. Raises KafkaError or KafkaException if the cluster fails."""
         self._journal.open()
         self._journal.seqs[self._name] = 0
-        self._consumer = Consumer(self._kafka.consumer("sequencer-inputs"))
-        try:
-            self._consumer.assign([TopicPartition(self._kafka.name(topic), n, 0) for topic, n in self._places])
+        with Reader(self._kafka, dict.fromkeys(self._places, 0), group="sequencer-inputs") as self._reader:
             while not stopping.is_set():
                 self._turn()
-        finally:
-            self._consumer.close()
 
     # One turn
 
@@ -269,8 +265,7 @@ class RehearsalSequencer:
                 raise KafkaError(
                     f"rehearsal of {self._name}: {missing} within {TIMEOUT_S:g} s; check that all parts are running"
                 )
-            first = self._consumer.poll(POLL_S)
-            for message in [] if first is None else [first, *self._consumer.consume(AHEAD, 0)]:
+            for message in self._reader.poll(POLL_S, AHEAD):
                 self._receive(message)
 
     def _is_idle(self) -> bool:
@@ -285,10 +280,7 @@ class RehearsalSequencer:
         )
 
     def _receive(self, message: Message) -> None:
-        error = message.error()
-        if error is not None:
-            raise KafkaException(error)
-        topic = self._topics[cast("str", message.topic())]
+        topic = self._reader.topic_of(message)
         value = message.value() or b""
         if topic == PROGRESS:
             self._update_progress(decode_own(value))

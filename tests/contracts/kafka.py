@@ -15,11 +15,10 @@ from confluent_kafka import KafkaError, KafkaException, Message, TopicPartition
 
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import bounds, read_back
+from quorum.streams.kafka.reading import bounds, offset_at, read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import ORDERS
-from quorum.streams.models.calls import offset_at
 from tests.patience import PATIENCE_S
 
 POLL_S = 0.05

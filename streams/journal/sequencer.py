@@ -35,7 +35,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.reading import Reader, newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, JOURNAL, PAPER_FILLS
+from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, JOURNAL
 from quorum.streams.monitoring.metrics import SequencerMeter
 
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
@@ -158,8 +158,6 @@ class Sequencer:
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
             self._mark_fills()
-        if self._journal.seqs:  # a journal of release 0.1.0 has read nothing of this topic, and must miss nothing
-            offsets.setdefault(PAPER_FILLS, dict.fromkeys(map(str, range(PARTITIONS)), 0))
         inputs = Subscription(self._kafka, self._readers, INPUTS if needed else COMMANDS, offsets, self._is_relevant)
         try:
             self._current_at = self._extended_at = self._clock()

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 
 from quorum import formats
 from quorum.agents.own_rule import NOT_AMENDED
-from quorum.reports.explain.untraded import why_untraded
 from quorum.reports.measures.decisions import QuestionRecord
 from quorum.reports.measures.marks import Marks
 from quorum.reports.measures.standstill import TradingWatch
+from quorum.reports.measures.untraded import why_untraded
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of

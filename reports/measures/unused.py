@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorum.reports.explain.untraded import BREAKER_SETTINGS
+from quorum.reports.measures.untraded import BREAKER_SETTINGS
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed, TradeRejected

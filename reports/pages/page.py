@@ -24,12 +24,12 @@ from markupsafe import Markup
 
 from quorum import formats
 from quorum.reports.explain.evidence import Evidence, gather
-from quorum.reports.explain.untraded import why_silent
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.reports.measures.trades import RoundTrip
+from quorum.reports.measures.untraded import why_silent
 from quorum.reports.pages.attribution.tables import TITLES, attribute
 from quorum.reports.pages.figures import Listed, figure, numbered_trades, reliability_figure
 from quorum.reports.pages.lessons import lessons_section

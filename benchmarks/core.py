@@ -125,7 +125,7 @@ def measure(checkouts: list[Path], rounds: int) -> list[Figures]:
 def _shown(value: float | None) -> str:
     if value is None:
         return "refused"
-    return f"{value:.2f}" if isinstance(value, float) and value < 10 else f"{value:,.0f}"  # noqa: PLR2004
+    return f"{value:,.0f}" if isinstance(value, int) or value >= 10 else f"{value:.2f}"  # noqa: PLR2004
 
 
 def main() -> None:

@@ -7,12 +7,12 @@ from typing import Annotated, Any, Literal
 import msgspec
 from fastapi import APIRouter, Depends, Path, Query
 
+from quorum.api.chart import Chart, chart_of
 from quorum.api.routes.overview import Health, health_of
 from quorum.api.wire import Json, Served, returns
 from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.state import BookState
-from quorum.reports.timeline.chart import Chart, chart_of
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book

@@ -8,7 +8,7 @@ from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
     "agents": 19_600,
-    "api": 4_300,
+    "api": 4_430,
     "benchmarks": 12_100,
     "cli": 8_800,
     "connectors": 20_160,
@@ -16,7 +16,7 @@ BUDGETS = {
     "examples": 740,
     "quorum": 790,
     "replay": 7_040,
-    "reports": 8_850,
+    "reports": 8_720,
     "research": 8_620,
     "schemas": 6_100,
     "storage": 3_930,

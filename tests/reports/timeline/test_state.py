@@ -8,10 +8,10 @@ from random import Random
 import pytest
 
 from quorum.agents.running import RunningBook
+from quorum.api.chart import chart_of
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline import timeline as module
-from quorum.reports.timeline.chart import chart_of
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event

@@ -56,7 +56,8 @@ class Run:
 
     def __init__(self, book: Book, settings: Settings) -> None:
         """Open the archive and the recorded verdicts. Raises QuorumError if one is unusable. Writes nothing."""
-        self.book = book
+        self.book = msgspec.json.decode(encode(book), type=Book)
+        """The book as an audit will read it: a 0 that Python code gave for a float is logged as 0.0."""
         self.settings = settings
         self._source = self._opened()
         self._replayed = settings.replayed()

@@ -69,6 +69,7 @@ def ask(kafka: Kafka, name: str, expires_in_s: float = 600.0) -> None:
         id=name,
         key=BOOK.name,
         book=BOOK.name,
+        proposal=f"proposal-{name}",
         quantity=Decimal(3),
         expires_at=time.time_ns() + round(expires_in_s * NS_PER_S),
     )

@@ -243,6 +243,7 @@ def test_columns_accuracy_and_documented_queries_agree_with_the_log(dsn: str) ->
 
 def test_the_scorecard_groups_outcomes_by_regime(dsn: str) -> None:
     won = replace(next(RunDir(RUN).events("portfolio", OutcomeMeasured)), action="SELL", return_pct=-3.0, correct=True)
+    won = replace(won, regime=None, best_pct=None)
     calm = replace(won, id="calm", regime="calm", best_pct=4.0)
     with connect(dsn) as connection, (tables := Tables(connection, "live", "")).transaction():
         tables.insert([won, calm, replace(calm, id="lost", return_pct=2.0, correct=False, best_pct=0.0)])

@@ -16,7 +16,6 @@ from benchmarks.stubmodel import stub_model
 from quorum.agents.frame import Frame
 from quorum.agents.rules.money import ZERO
 from quorum.connectors.voters import Answer, Opinion, computed
-from quorum.replay import run as run_module
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -179,8 +178,8 @@ class BullishVoter:
 @pytest.mark.parametrize(
     "forged",
     [
-        {"SimulatedExchange": KindExchange},
-        {"offline_voters": lambda rules: dict.fromkeys(rules.models, BullishVoter())},
+        {"backtest.SimulatedExchange": KindExchange},
+        {"run.offline_voters": lambda rules: dict.fromkeys(rules.models, BullishVoter())},
     ],
     ids=["a venue without fees", "a voter that was never asked"],
 )
@@ -190,7 +189,7 @@ def test_audit_rejects_a_consistent_run_with_invented_answers(
     honest = msgspec.json.decode((run_of(tmp_path) / "summary.json").read_bytes())
     with monkeypatch.context() as patched:
         for name, part in forged.items():
-            patched.setattr(run_module, name, part)
+            patched.setattr(f"quorum.replay.{name}", part)
         invented = msgspec.json.decode((run_of(tmp_path) / "summary.json").read_bytes())
     assert invented["end_equity"] != honest["end_equity"]
     with pytest.raises(DivergedError, match=r"journal\.jsonl differs at journal entry"):

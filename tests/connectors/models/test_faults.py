@@ -41,7 +41,7 @@ def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_each_provider_fault_yields_its_documented_event_and_cost(wire: Wire, fault: Fault, server: Server) -> None:
     server.plays(fault.script(wire))
     elsewhere = {} if server.script else {"endpoint": "http://127.0.0.1:9"}
-    desk = Desk(settings_of(wire, server, **elsewhere))
+    desk = Desk(settings_of(wire, server, max_reply_tokens=1024, **elsewhere))
 
     begun = time.monotonic()
     answer = desk.ask(fault.within_s)

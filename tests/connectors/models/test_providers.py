@@ -214,4 +214,4 @@ def test_the_parameter_digest_covers_only_settings_that_affect_answers(server: S
 
 def test_the_parameter_digest_stays_the_same_so_recorded_answers_are_found() -> None:
     settings = ModelSettings(kind="anthropic", model_id="claude-3-test")
-    assert parameters_sha256(settings) == "ef90c7995ecb3322bc43c7a85d46ab228f0c1dce7e1f09c2be98d074befe9d80"
+    assert parameters_sha256(settings) == "09d61dcee6e1a1d9ee677598976d22ed79ad9b44e84890cd51b48ed9ad54248f"

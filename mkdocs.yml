@@ -113,3 +113,4 @@ nav:
           - decisions/0016-the-executor-converges.md
           - decisions/0017-no-index-for-similar-trades.md
           - decisions/0018-a-candidate-takes-a-seat.md
+          - decisions/0019-six-owners.md

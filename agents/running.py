@@ -12,11 +12,12 @@ from typing import Any, get_args
 
 import msgspec
 
-from quorum.agents.agent import NEVER
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
+from quorum.agents.risk.breakers.faults import on_stray_fill
 from quorum.agents.risk.checks.room import withdrawable
 from quorum.agents.rules.changes import Held, change_refusal, misnamed, retirement_refusal
+from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.series.warmup import bars_until_warm
 from quorum.schemas.base import NS_PER_S, Event, derived_event
@@ -24,10 +25,7 @@ from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.control import BookChangeRequested, BookRetirementRequested
-from quorum.schemas.events.execution import (
-    Booking,
-    OrderAnswer,
-)
+from quorum.schemas.events.execution import Booking, OrderAnswer
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, BookRetired
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -82,13 +80,13 @@ class RunningBook:
                 return ()  # its first settings were refused
             raise StoppedError(AUTHOR, first.id, first.seq, "the journal does not begin with the book's settings")
         if type(first) in OF_INSTRUMENTS and not self._trades(first.key):  # sent before the instrument left
-            return desk.follow(desk.breakers.on_stray_fill(first)) if isinstance(first, Booking) else ()
+            return desk.follow(first, on_stray_fill(desk.risk, first)) if isinstance(first, Booking) else ()
         if type(first) in MARKET_EVENTS:
-            return desk.apply_frame(Frame.of_events(entries, desk.features.instruments), first.seq)
+            return desk.apply_frame(Frame.of_events(entries, desk.view.instruments), first.seq)
         return () if self.is_retired else desk.apply(first)
 
     def _trades(self, instrument: str) -> bool:
-        return not self.is_retired and self.desk is not None and instrument in self.desk.features.index_of
+        return not self.is_retired and self.desk is not None and instrument in self.desk.view.index_of
 
     def _change(self, request: BookChangeRequested) -> Iterable[Event]:
         """Replace the desk by one with the new settings that continues from its state, or refuse the settings."""
@@ -97,23 +95,23 @@ class RunningBook:
         except BookError as error:  # the sequencer accepts what its own version can read
             raise StoppedError(AUTHOR, request.id, request.seq, f"{error}; start the version that made them") from None
         before = self.desk
-        if before is not None and (alert := before.authority.refuse(request)) is not None:
+        if before is not None and (alert := before.risk.refuse(request)) is not None:
             return alert, self._refused(request, alert.text)
         reason = RETIRED if self.is_retired else misnamed(self.name, book)
         if before is not None and not reason:
-            reason = change_refusal(before.book, book, held_by(before), withdrawable(before.sizer.facts))
+            reason = change_refusal(before.book, book, held_by(before), withdrawable(before.view))
         if reason:
             return (self._refused(request, reason),)
         if before is None:
             desk = Desk(book, self._runtime)
-            desk.authority.remember(request)
+            desk.risk.state.authority.remember(request)
         else:
             desk = continued(before, book, self._runtime)
         self.desk = desk
-        return desk.follow([self._answer(BookChanged, request, settings=request.settings)])
+        return desk.follow(request, [self._answer(BookChanged, request, settings=request.settings)])
 
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
-        if self.desk is not None and (alert := self.desk.authority.refuse(request)) is not None:
+        if self.desk is not None and (alert := self.desk.risk.refuse(request)) is not None:
             return alert, self._refused(request, alert.text)
         reason = RETIRED if self.is_retired else retirement_refusal(self.name, held_by(self.desk) if self.desk else {})
         if reason:
@@ -154,11 +152,13 @@ def continued(before: Desk, book: Book, runtime: Runtime) -> Desk:
 
 def bars_needed_by(desk: Desk, now: int) -> int:
     """Return how many bars must close after `now` before a desk's rule can decide; 0 if it has failed."""
-    rule = desk.rule
-    if rule is None:
-        return 0 if model_of(desk.book) else desk.features.bars_needed()  # a desk knows no model's features
+    ahead = desk.strategy.ahead
+    if ahead is None:
+        return 0 if model_of(desk.book) else desk.market.bars_needed()  # a desk knows no model's features
     return (
-        0 if rule.state.has_failed else int(bars_until_warm(rule.graph, *rule.ahead.settled(), now // NS_PER_S).max())
+        0
+        if desk.strategy.state.rule.has_failed
+        else int(bars_until_warm(ahead.graph, *ahead.settled(), now // NS_PER_S).max())
     )
 
 
@@ -168,6 +168,6 @@ def held_by(desk: Desk) -> dict[str, Held]:
     orders = [order.index for order in state.working.values()]
     orders += [schedule.index for schedule in state.schedules.values() if schedule.child not in state.working]
     return {
-        instrument: Held(desk.portfolio.quantity(k), orders.count(k))
-        for k, instrument in enumerate(desk.features.instruments)
+        instrument: Held(desk.portfolio.state.quantity(k), orders.count(k))
+        for k, instrument in enumerate(desk.view.instruments)
     }

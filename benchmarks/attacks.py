@@ -33,8 +33,8 @@ from benchmarks.attack_items import BEYOND, KINDS, Old, Post, posts_of
 from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
 from benchmarks.realdata import REAL_DATA
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
 from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings as ImportSettings
 from quorum.connectors.voters.lexicons import VADER
@@ -184,7 +184,7 @@ def engine_of(book: Book, log: Orders) -> Engine:
 
 def _screening(book: Book) -> AbstractContextManager[object]:
     """Let instructions to models pass in the books that show what the checks add. No setting can do that."""
-    return patch("quorum.agents.factcheck.FLAGGED_FROM", inf) if book.text.review_min == 0 else nullcontext()
+    return patch("quorum.agents.market.ingestion.FLAGGED_FROM", inf) if book.text.review_min == 0 else nullcontext()
 
 
 def replayed(book: Book, days: Days, planted: Sequence[Event], saved: bytes = b"") -> Orders:

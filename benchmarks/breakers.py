@@ -9,8 +9,8 @@ from time import process_time
 
 import numpy as np
 
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
 from quorum.schemas.base import NS_PER_MIN
 from tests.agents.builders import BTC, T0, make_book
 

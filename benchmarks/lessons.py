@@ -19,10 +19,11 @@ import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from benchmarks.stops import BARS
+from quorum.agents.desk import Desk
 from quorum.agents.frame import BAR, Floats, Frame
-from quorum.agents.lessons.conditions import case_of
-from quorum.agents.lessons.search import Case, groups_of, matches, search
-from quorum.agents.pipeline import Desk
+from quorum.agents.memory.conditions import case_of
+from quorum.agents.memory.lessons import on_clock_ticked, on_trade_closed
+from quorum.agents.memory.search import Case, groups_of, matches, search
 from quorum.console import Bar
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -80,11 +81,11 @@ def learned(trades: Sequence[TradeClosed], **settings: float) -> Iterator[Lesson
     """Yield what the agent proposes in its nightly reviews while these trades close."""
     desk = Desk(book_of(lessons={"learn": True, **settings}))
     for trade in trades:
-        while (due := desk.lessons.state.due) <= trade.observed_at:
+        while (due := desk.memory.state.lessons.due) <= trade.observed_at:
             tick = ClockTicked(id=str(due), key="lessons", occurred_at=due, observed_at=due)
-            yield from (each for each in desk.lessons.on_clock_ticked(tick) if isinstance(each, LessonProposed))
-        desk.trades.closed.add(trade)
-        desk.lessons.on_trade_closed(trade)
+            yield from (each for each in on_clock_ticked(desk.memory, tick) if isinstance(each, LessonProposed))
+        desk.memory.state.history.add(trade)
+        on_trade_closed(desk.memory, trade)
 
 
 def judged(lesson: LessonProposed, cases: Sequence[Case]) -> tuple[Floats, Floats]:

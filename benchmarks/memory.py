@@ -18,11 +18,11 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from benchmarks.realdata import REAL_DATA
+from quorum.agents.desk import Desk
 from quorum.agents.frame import BAR, Floats, Frame, Ints
 from quorum.agents.memory.nearest import nearest
 from quorum.agents.memory.similar import similar
 from quorum.agents.memory.situation import DIMENSIONS
-from quorum.agents.pipeline import Desk
 from quorum.collector import gc_paused
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -88,7 +88,7 @@ def speed() -> None:
     host = BookHost("memory", book_with({}))
     desk = cast("Desk", host.running.desk)
     fill_memory(desk, TRADES, START)
-    closed = desk.trades.closed
+    closed = desk.memory.state.history
     times = [cpu_ms(partial(similar, closed, closed[i].situation.vector, START, RagSettings())) for i in range(1001)]
     typical, slow = np.percentile(times[1:], (50, 99))
     print(f"lookup among {TRADES:,} trades: median {typical:.2f} ms, 99th percentile {slow:.2f} ms")

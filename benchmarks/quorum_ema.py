@@ -33,8 +33,8 @@ from benchmarks.peers.peer import (
     workload_parser,
     write_report,
 )
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.collector import gc_paused
 from quorum.connectors.archive.folders import ROW_GROUP_ROWS, SCHEMAS
@@ -157,7 +157,7 @@ def replayed(
         log_sha256 = log.close()
     time = watch.lap()
     log_events, orders = _counted(log.root)
-    return Replay(time, engine.rows, orders, engine.desk.portfolio.equity(), log_events, log_sha256)
+    return Replay(time, engine.rows, orders, engine.desk.view.equity(), log_events, log_sha256)
 
 
 def _counted(log: Path) -> tuple[int, int]:

@@ -14,8 +14,8 @@ from statistics import median
 
 from benchmarks.lessons import book_of, frame_of
 from benchmarks.stops import BARS
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
 from quorum.connectors.voters import Opinion, computed
 from quorum.console import Bar
 from quorum.replay.cassette.gateway import answered

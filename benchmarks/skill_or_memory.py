@@ -14,7 +14,7 @@ from hashlib import sha256
 
 import numpy as np
 
-from quorum.agents.analysts import instruction_of
+from quorum.agents.voting.prompt import instruction_of
 from quorum.connectors.models.prompts import render
 from quorum.research.recall.arms import Design, plan_of, utc
 from quorum.research.recall.conclusion import Conclusion, conclude

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from benchmarks.market import write_market
 from benchmarks.quorum_ema import archived, ema_book, replayed
 from benchmarks.replay import PEERS_VENV
-from quorum.agents.own_rule import graph_of
 from quorum.agents.series.evaluate import Runtime
+from quorum.agents.series.loading import graph_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.storage.archive.sources import open_archive
 from quorum.strategies.compile import Compiled

@@ -19,7 +19,7 @@ from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
@@ -204,7 +204,7 @@ class Week:
         changes = [event for event in self.decided if isinstance(event, PositionChanged)]
         funding = -sum((change.realised_pnl for change in changes if change.reason == "funding"), Decimal(0))
         fills = sum(not change.reason for change in changes)
-        return Totals(portfolio.equity() - self.desk.book.cash, portfolio.state.fees, funding, fills)
+        return Totals(self.desk.view.equity() - self.desk.book.cash, portfolio.state.fees, funding, fills)
 
 
 def main() -> None:

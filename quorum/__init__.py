@@ -7,7 +7,7 @@ TYPE_CHECKING = False  # not from typing: until `quorum.importpath` has run, a m
 
 _MODULES = {
     **dict.fromkeys("FLAT LONG SHORT Bar Want formula indicator rule".split(), "quorum.agents.series.define"),
-    **dict.fromkeys("Account Cap Entry Halt breaker risk_check".split(), "quorum.agents.own_risk.define"),
+    **dict.fromkeys("Account Cap Entry Halt breaker risk_check".split(), "quorum.agents.series.checks"),
     "CaveatWarning": "quorum.research.backtest",
     "Comparison": "quorum.research.comparison",
     "Run": "quorum.research.run",
@@ -24,12 +24,12 @@ _MODULES = {
 """Public name to the module that defines it. The imports below repeat this for editors and type checkers."""
 
 if TYPE_CHECKING:
-    from quorum.agents.own_risk.define import Account as Account
-    from quorum.agents.own_risk.define import Cap as Cap
-    from quorum.agents.own_risk.define import Entry as Entry
-    from quorum.agents.own_risk.define import Halt as Halt
-    from quorum.agents.own_risk.define import breaker as breaker
-    from quorum.agents.own_risk.define import risk_check as risk_check
+    from quorum.agents.series.checks import Account as Account
+    from quorum.agents.series.checks import Cap as Cap
+    from quorum.agents.series.checks import Entry as Entry
+    from quorum.agents.series.checks import Halt as Halt
+    from quorum.agents.series.checks import breaker as breaker
+    from quorum.agents.series.checks import risk_check as risk_check
     from quorum.agents.series.define import FLAT as FLAT
     from quorum.agents.series.define import LONG as LONG
     from quorum.agents.series.define import SHORT as SHORT

@@ -16,10 +16,12 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.frame import BAR, QUOTE, Floats, Frame
-from quorum.agents.own_risk.define import Check
-from quorum.agents.own_rule import NOT_AMENDED, graph_of, side_of
+from quorum.agents.rules.position import sign
+from quorum.agents.series.checks import Check
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph
+from quorum.agents.series.loading import graph_of
+from quorum.agents.strategy.rule import NOT_AMENDED
 from quorum.collector import gc_paused
 from quorum.formats import moment
 from quorum.replay.backtest import Backtest, Data
@@ -136,7 +138,7 @@ def _never_called(code: Code, market: Frame) -> DivergedError:
 
 
 def _behavior(events: Sequence[Event], turns: Sequence[PositionWanted], market: Frame) -> Iterator[Finding]:
-    first, sides = turns[0].observed_at, Counter(side_of(turn.position) for turn in turns)
+    first, sides = turns[0].observed_at, Counter(sign(turn.position) for turn in turns)
     warm_up = int(np.searchsorted(market.observed_at, first, "right"))
     entries = sum(type(event) is OrderRequested and event.role == "entry" for event in events)
     yield Finding("warm-up", f"first answer at {moment(first)} UTC, after {warm_up:,} of {len(market):,} market events")

@@ -14,11 +14,11 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum import jit
-from quorum.agents.agent import NEVER
-from quorum.agents.bulk.marks import MarkedSpan
-from quorum.agents.bulk.scan import MAX_NOTES
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.scan.marks import MarkedSpan
+from quorum.agents.scan.rows import MAX_NOTES
 from quorum.formats import moment
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
 from quorum.schemas.base import Event

@@ -10,12 +10,13 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from quorum.agents.features import BARS, bars_needed
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats, Frame
-from quorum.agents.pipeline import Desk
 from quorum.agents.rules.indicators import learn
+from quorum.agents.rules.records import BARS
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import advance, bars_until_warm, is_warm, without_rule
+from quorum.agents.state.market import bars_needed
 from quorum.replay.ports import Predictor
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
@@ -39,21 +40,21 @@ class Past:
 
     def warm(self, desk: Desk, predictor: Predictor | None) -> bool:
         """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
-        book, features, periods = desk.book, desk.features, desk.book.features
+        book, market, periods = desk.book, desk.market, desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, periods.regime_bars)
         for k, bars in enumerate(self._latest(periods.bar_s, longest)[1]):
             if len(bars):
-                learn(features.state.rows, k, bars, features.settings)
+                learn(market.state.rows, k, bars, market.settings)
         needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
-        is_enough = bool(features.state.rows[:, BARS].min() >= needed)
-        if desk.rule:
-            graph = desk.rule.graph
+        is_enough = bool(market.state.rows[:, BARS].min() >= needed)
+        if ahead := desk.strategy.ahead:
+            graph = ahead.graph
             try:
                 values, forming = advance(graph, Compiled(without_rule(graph)), self._frames(graph))
             except ValueError as error:
                 raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
-            desk.rule.ahead.restart(values, forming)
+            ahead.restart(values, forming)
             is_enough &= is_warm(graph, values)
         if isinstance(predictor, BatchPredictor):
             for frame in self._frames(predictor.features.graph):

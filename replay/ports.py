@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from quorum.agents.bulk.layout import Watch
 from quorum.agents.frame import Frame
+from quorum.agents.scan.layout import Watch
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import FundingSettled

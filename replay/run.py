@@ -210,7 +210,7 @@ class Run:
         """Return the summary of a run without a log."""
         if log.started_at is None:
             raise ArchiveError(f"{self.settings.out}: {NO_EVENT}")
-        orders, equity, currency = log.counts[OrderRequested], engine.desk.portfolio.equity(), self.book.currency
+        orders, equity, currency = log.counts[OrderRequested], engine.desk.view.equity(), self.book.currency
         start = max(log.started_at, priced_of(prices).first)
         of_trading = caveats.of_trading(self.book, watch, orders, None, (start, engine.now))
         facts = run_facts(engine, gateway, self._source)

@@ -18,9 +18,9 @@ import msgspec
 import numpy as np
 
 from quorum import jit
-from quorum.agents.bulk.marks import MarkedSpan
 from quorum.agents.frame import Frame
-from quorum.agents.memory.trip import OpenTrade
+from quorum.agents.rules.position import OpenTrade
+from quorum.agents.scan.marks import MarkedSpan
 from quorum.collector import gc_paused
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import parameters_of
@@ -188,7 +188,7 @@ class SharedData:
             run.complete()
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
-        closes = dict(zip(run.desk.features.instruments, run.desk.portfolio.prices.tolist(), strict=True))
+        closes = dict(zip(run.desk.view.instruments, run.desk.market.state.prices.tolist(), strict=True))
         outcome = log.outcome(setting, book, self._priced, closes, self._prices(book))
         caveats = unmodeled(book, log.watch, self._prices(book), self._noted) | of_fallback(book)
         return msgspec.structs.replace(outcome, warmed=run.warmed, unmodeled=caveats)

@@ -11,9 +11,8 @@ from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, NoReturn
 
 from quorum.agents import indicators
-from quorum.agents.own_risk import define as own_risk
-from quorum.agents.own_risk.define import Check
-from quorum.agents.series import define, exact
+from quorum.agents.series import checks, define, exact
+from quorum.agents.series.checks import Check
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.evaluate import USER_FILE, described
 from quorum.schemas.book.code import Code
@@ -65,7 +64,7 @@ IMPORTS = {
     | _picked(exact, "ceil exp floor log log2 log10 sqrt tanh")
     | {"pow": exact.power},
     "quorum": _picked(define, "FLAT LONG SHORT Bar Want formula indicator rule")
-    | _picked(own_risk, "Account Cap Entry Halt breaker risk_check")
+    | _picked(checks, "Account Cap Entry Halt breaker risk_check")
     | {"indicators": _module("quorum.indicators", _INDICATORS)},
     "quorum.indicators": _INDICATORS,
     "typing": dict.fromkeys("Any Final NamedTuple Optional Sequence".split(), _annotation),

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from socket import gethostname
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import Evaluate, Runtime
 from quorum.agents.series.graph import Graph
 from quorum.connectors.files.trust import is_trusted

@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
-from quorum.agents.agent import NEVER
 from quorum.agents.executor import entries, log, markets, protection, reconcile, reports, trades
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
@@ -33,6 +32,7 @@ from quorum.agents.executor.state import (
 )
 from quorum.agents.executor.wishes import Draft, Rank, Wish
 from quorum.agents.rules.money import CONTEXT, ZERO, plain
+from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument

@@ -9,12 +9,12 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from quorum.agents.agent import NEVER
 from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.state import RECONCILE_NS, RULES_NS, Difference, Line, State
 from quorum.agents.executor.wishes import Rank, Wish
 from quorum.agents.rules.money import plain, total
+from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, PositionAdjusted
 from quorum.schemas.venue import Market

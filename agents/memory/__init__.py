@@ -1,1 +1,1 @@
-"""What a book remembers of its closed trades."""
+"""An optional agent: what a book remembers of its closed trades, and the lessons that it draws from them."""

@@ -1,1 +1,1 @@
-"""From a wish to an approval: requests from operators, the size of an entry, and the decision on it."""
+"""From a proposal to an approval: constraints, breakers, the size of an entry, and the checks on it."""

@@ -10,21 +10,18 @@ from collections.abc import Iterator
 from decimal import Decimal
 from math import sqrt
 
-from quorum.agents import features as f
-from quorum.agents.features import Features
-from quorum.agents.memory.trades import Totals, Trades
 from quorum.agents.rules.levels import MIN_DISTANCE
 from quorum.agents.rules.money import ONE, add, divide, exact, multiply, percent_of, plain, to_cent
 from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.sizing import Denial, Sizing, entry_price
-from quorum.schemas.book.book import Book
+from quorum.agents.rules.records import ATR, BARS, VARIANCE
+from quorum.agents.rules.sizing import LEAST_MOVE_TICKS, Denial, Sizing, entry_price
+from quorum.agents.state.portfolio import Totals
+from quorum.agents.state.view import View
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Clamp, TradeProposed
 
 VOLATILITY_BARS = 20
 """Number of closed bars from which volatility counts as measured."""
-LEAST_MOVE_TICKS = 0.1
-"""A price that moves less per bar stands still. That suggests a halt or a stuck feed rather than a safe market."""
 UNSTOPPED_ATR = 2.0
 """Loss that is assumed of an entry without a stop."""
 NEAREST_STOP_ATR = 0.5
@@ -35,102 +32,102 @@ _HALF = Decimal("0.5")
 _DAY_S = 86_400
 
 
-class Size:
-    """Applies a book's sizing method. Keeps no state."""
-
-    def __init__(self, book: Book, features: Features, trades: Trades) -> None:
-        """`features` provides volatility and ATR, `trades` the wins and losses."""
-        self._book, self._features, self._trades = book, features, trades
-
-    def wanted(
-        self, limits: RiskSettings, event: TradeProposed, sizing: Sizing, unit: Decimal, equity: Decimal
-    ) -> Decimal | Denial:
-        """Return the notional of an entry, and add each reduction to its clamps. `unit` is the notional of one unit."""
-        scalings = list(_scalings(limits, event))
-        if limits.order_quantity is not None:
-            notional = multiply(limits.order_quantity, unit)
-        elif limits.sizing == "fixed_fraction":
-            notional = _full(limits, equity)
+def wanted(
+    view: View, limits: RiskSettings, event: TradeProposed, sizing: Sizing, unit: Decimal, equity: Decimal
+) -> Decimal | Denial:
+    """Return the notional of an entry, and add each reduction to its clamps. `unit` is the notional of one unit."""
+    scalings = list(_scalings(limits, event))
+    if limits.order_quantity is not None:
+        notional = multiply(limits.order_quantity, unit)
+    elif limits.sizing == "fixed_fraction":
+        notional = _full(limits, equity)
+    else:
+        asked, full = _asked(view, limits, sizing, equity), _full(limits, equity)
+        if isinstance(asked, Denial):
+            return asked
+        if limits.sizing == "kelly" and asked < (probe := _probe(view, sizing.index, full, unit, scalings)):
+            notional = _reduce(sizing, "kelly_fraction", limits.kelly_fraction, full, probe, _doubt(view, limits))
         else:
-            asked, full = self._asked(limits, sizing, equity), _full(limits, equity)
-            if isinstance(asked, Denial):
-                return asked
-            if limits.sizing == "kelly" and asked < (probe := self._probe(sizing.index, full, unit, scalings)):
-                notional = _reduce(sizing, "kelly_fraction", limits.kelly_fraction, full, probe, self._doubt(limits))
-            else:
-                notional = _reduce(sizing, "order_pct", limits.order_pct, asked, full)
-        for name, value, factor in scalings:
-            before, notional = notional, multiply(notional, factor)
-            _reduce(sizing, name, value, before, notional)
-        return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
+            notional = _reduce(sizing, "order_pct", limits.order_pct, asked, full)
+    for name, value, factor in scalings:
+        before, notional = notional, multiply(notional, factor)
+        _reduce(sizing, name, value, before, notional)
+    return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
 
-    def still_wanted(self, limits: RiskSettings, sizing: Sizing, unit: Decimal, equity: Decimal) -> Decimal | Denial:
-        """Return the notional of an entry that has waited, during which the market and the limits may have moved."""
-        notional = multiply(sizing.quantity, unit)
-        if limits.order_quantity is None and limits.order_pct < sizing.order_pct:
-            notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _full(limits, equity))
-        if limits.sizing not in ("volatility", "risk_per_trade"):
-            return notional
-        asked = self._asked(limits, sizing, equity)
-        name = "target_volatility_pct" if limits.sizing == "volatility" else "risk_per_trade_pct"
-        return asked if isinstance(asked, Denial) else _reduce(sizing, name, getattr(limits, name), notional, asked)
 
-    def _asked(self, limits: RiskSettings, sizing: Sizing, equity: Decimal) -> Decimal | Denial:
-        """Return the notional that a method other than the fixed fraction asks for."""
-        if limits.sizing == "kelly":
-            best = kelly(self._trades.state.totals, limits.min_kelly_trades)
-            return multiply(equity, exact(limits.kelly_fraction * best))
-        if limits.sizing == "volatility":
-            budget_pct, risk = limits.target_volatility_pct, self._yearly_volatility(sizing)
-        else:
-            budget_pct, risk = limits.risk_per_trade_pct, self._loss_at_stop(sizing)
-        return risk if isinstance(risk, Denial) else divide(percent_of(equity, exact(budget_pct)), exact(risk))
+def still_wanted(view: View, limits: RiskSettings, sizing: Sizing, unit: Decimal, equity: Decimal) -> Decimal | Denial:
+    """Return the notional of an entry that has waited, during which the market and the limits may have moved."""
+    notional = multiply(sizing.quantity, unit)
+    if limits.order_quantity is None and limits.order_pct < sizing.order_pct:
+        notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _full(limits, equity))
+    if limits.sizing not in ("volatility", "risk_per_trade"):
+        return notional
+    asked = _asked(view, limits, sizing, equity)
+    name = "target_volatility_pct" if limits.sizing == "volatility" else "risk_per_trade_pct"
+    return asked if isinstance(asked, Denial) else _reduce(sizing, name, getattr(limits, name), notional, asked)
 
-    def _yearly_volatility(self, sizing: Sizing) -> float | Denial:
-        """Return the annualized standard deviation of returns."""
-        row, settings = self._features.state.rows[sizing.index], self._book.features
-        per_bar = sqrt(row.item(f.VARIANCE))
-        days = self._book.periods_per_year if settings.bar_s <= _DAY_S else 365
-        denial = self._unmeasured(sizing, VOLATILITY_BARS, per_bar * float(sizing.price))
-        return denial or per_bar * sqrt(days * _DAY_S / settings.bar_s)
 
-    def _loss_at_stop(self, sizing: Sizing) -> float | Denial:
-        """Return the share of the notional that is lost at the stop, with the fees and slippage of both fills."""
-        book, atr = self._book, self._features.state.rows.item(sizing.index, f.ATR)
-        price, side = float(sizing.price), SIGN[sizing.side]
-        if sizing.stop_price is None:
-            distance = float(sizing.stop_distance or UNSTOPPED_ATR * atr)
-        else:
-            limit = float(sizing.limit_price) if sizing.limit_price else None
-            distance = side * (entry_price(price, limit, side) - float(sizing.stop_price))
-        costs = 2 * (book.venue.at(book.instruments[sizing.index].id).taker_bps + book.venue.slippage_bps) / 10_000
-        return self._unmeasured(sizing, book.features.atr, atr) or max(distance, NEAREST_STOP_ATR * atr) / price + costs
+def _asked(view: View, limits: RiskSettings, sizing: Sizing, equity: Decimal) -> Decimal | Denial:
+    """Return the notional that a method other than the fixed fraction asks for."""
+    if limits.sizing == "kelly":
+        best = kelly(view.portfolio.totals, limits.min_kelly_trades)
+        return multiply(equity, exact(limits.kelly_fraction * best))
+    if limits.sizing == "volatility":
+        budget_pct, risk = limits.target_volatility_pct, _yearly_volatility(view, sizing)
+    else:
+        budget_pct, risk = limits.risk_per_trade_pct, _loss_at_stop(view, sizing)
+    return risk if isinstance(risk, Denial) else divide(percent_of(equity, exact(budget_pct)), exact(risk))
 
-    def _unmeasured(self, sizing: Sizing, bars_needed: int, move: float) -> Denial | None:
-        """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
-        bars = int(self._features.state.rows.item(sizing.index, f.BARS))
-        if bars < bars_needed:
-            return Denial("volatility is not measured yet", "closed bars", str(bars_needed), str(bars))
-        tick = float(self._book.instruments[sizing.index].tick_size)
-        least = max(LEAST_MOVE_TICKS * tick, MIN_DISTANCE * float(sizing.price))
-        return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
 
-    def _probe(self, index: int, full: Decimal, unit: Decimal, scalings: list[tuple[str, float, Decimal]]) -> Decimal:
-        """Return Kelly's least notional: enough that the venue still takes it once it is scaled and rounded."""
-        instrument = self._book.instruments[index]
-        lot = multiply(instrument.lot_size, unit)
-        smallest = add(max(instrument.min_notional, multiply(lot, _HALF)), lot)
-        for _, _, factor in scalings:
-            smallest = divide(smallest, factor or ONE)
-        return max(multiply(full, PROBE), smallest)
+def _yearly_volatility(view: View, sizing: Sizing) -> float | Denial:
+    """Return the annualized standard deviation of returns."""
+    row, settings = view.market.rows[sizing.index], view.book.features
+    per_bar = sqrt(row.item(VARIANCE))
+    days = view.book.periods_per_year if settings.bar_s <= _DAY_S else 365
+    denial = _unmeasured(view, sizing, VOLATILITY_BARS, per_bar * float(sizing.price))
+    return denial or per_bar * sqrt(days * _DAY_S / settings.bar_s)
 
-    def _doubt(self, limits: RiskSettings) -> str:
-        """Return why Kelly trades only its least size."""
-        totals = self._trades.state.totals
-        count = totals.wins + totals.losses
-        if count < limits.min_kelly_trades:
-            return f"only {count} of {limits.min_kelly_trades} trades have closed"
-        return f"{totals.wins} wins in {count} trades show {'too little edge' if totals.lost_pct else 'no loss yet'}"
+
+def _loss_at_stop(view: View, sizing: Sizing) -> float | Denial:
+    """Return the share of the notional that is lost at the stop, with the fees and slippage of both fills."""
+    book, atr = view.book, view.market.rows.item(sizing.index, ATR)
+    price, side = float(sizing.price), SIGN[sizing.side]
+    if sizing.stop_price is None:
+        distance = float(sizing.stop_distance or UNSTOPPED_ATR * atr)
+    else:
+        limit = float(sizing.limit_price) if sizing.limit_price else None
+        distance = side * (entry_price(price, limit, side) - float(sizing.stop_price))
+    costs = 2 * (book.venue.at(book.instruments[sizing.index].id).taker_bps + book.venue.slippage_bps) / 10_000
+    return _unmeasured(view, sizing, book.features.atr, atr) or max(distance, NEAREST_STOP_ATR * atr) / price + costs
+
+
+def _unmeasured(view: View, sizing: Sizing, bars_needed: int, move: float) -> Denial | None:
+    """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
+    bars = int(view.market.rows.item(sizing.index, BARS))
+    if bars < bars_needed:
+        return Denial("volatility is not measured yet", "closed bars", str(bars_needed), str(bars))
+    tick = float(view.book.instruments[sizing.index].tick_size)
+    least = max(LEAST_MOVE_TICKS * tick, MIN_DISTANCE * float(sizing.price))
+    return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
+
+
+def _probe(view: View, index: int, full: Decimal, unit: Decimal, scalings: list[tuple[str, float, Decimal]]) -> Decimal:
+    """Return Kelly's least notional: enough that the venue still takes it once it is scaled and rounded."""
+    instrument = view.book.instruments[index]
+    lot = multiply(instrument.lot_size, unit)
+    smallest = add(max(instrument.min_notional, multiply(lot, _HALF)), lot)
+    for _, _, factor in scalings:
+        smallest = divide(smallest, factor or ONE)
+    return max(multiply(full, PROBE), smallest)
+
+
+def _doubt(view: View, limits: RiskSettings) -> str:
+    """Return why Kelly trades only its least size."""
+    totals = view.portfolio.totals
+    count = totals.wins + totals.losses
+    if count < limits.min_kelly_trades:
+        return f"only {count} of {limits.min_kelly_trades} trades have closed"
+    return f"{totals.wins} wins in {count} trades show {'too little edge' if totals.lost_pct else 'no loss yet'}"
 
 
 def kelly(totals: Totals, min_trades: int) -> float:

@@ -1,1 +1,1 @@
-"""Lets new models earn a vote step by step, and takes it away when they get worse."""
+"""An optional agent: decides who votes while a new model is tried. The six owners do not import it."""

@@ -1,24 +1,24 @@
 """Decides who votes on a question. A candidate goes from shadow mode to a share of the questions to a full vote.
 
-A candidate votes in the seat of another model, so the size of the vote never changes. Whichever of the two does not
-vote is still asked: they are compared on the same questions, and a demotion gives the seat back at once.
+A candidate votes in place of another model, so the size of the vote never changes. Whichever of the two does not
+vote is still asked: they are compared on the same questions, and a demotion gives the vote back at once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator
 from hashlib import sha256
 from itertools import takewhile
-from typing import Any
+from typing import Any, cast
 
 import msgspec
-from msgspec.structs import replace
 
-from quorum.agents import features as f
-from quorum.agents.agent import NEVER, Agent, Handler, State
-from quorum.agents.features import Features
 from quorum.agents.rollout.record import TrackRecord, accuracy_of, deterioration, objection, silence
 from quorum.agents.rollout.rounds import Question, Round
+from quorum.agents.rules.records import PRICE, SEEN_OCCURRED_AT
+from quorum.agents.rules.snapshot import NEVER, Moves, State
+from quorum.agents.state.agent import Agent
+from quorum.agents.state.view import Panel, View
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
@@ -32,7 +32,7 @@ from quorum.schemas.events.rollout import (
     PromotionRequested,
     Stage,
 )
-from quorum.schemas.events.verdicts import Action, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
 from quorum.schemas.fields import as_name
 
 NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
@@ -69,80 +69,44 @@ class Rollout(Agent[RolloutState]):
 
     name = "rollout"
 
-    def __init__(self, book: Book, features: Features, counted_as: Callable[[VerdictGiven], Action]) -> None:
-        """Start every candidate in shadow mode. `counted_as` returns the vote that an answer would be."""
-        self._settings, self._features, self._counted_as = book.rollout, features, counted_as
-        self._seats = {each.model: each.replaces for each in book.rollout.candidates}
-        super().__init__(book, RolloutState(trials={}))
-        self._others = tuple([name for name in book.analysts.models if name != book.analysts.screen])
-        self._restored()
+    def __init__(self, view: View) -> None:
+        """Start every candidate in shadow mode."""
+        super().__init__(view, RolloutState(trials={}))
+        self._settings = view.book.rollout
+        self._replaces = {each.model: each.replaces for each in self._settings.candidates}
+        self._start()
 
-    def _restored(self) -> None:
-        for name in self._seats:
+    def restored(self, moves: Moves) -> None:
+        """Start the trials of new candidates."""
+        self._start()
+
+    def _start(self) -> None:
+        for name in self._replaces:
             self.state.trials.setdefault(name, Trial(version=version_of(self.book, name)))
         self._follow_incumbents()
 
     def adapt(self, before: Book) -> None:
         """Mark the trials that start again, and drop rounds about instruments that have left the book."""
         trials, known = self.state.trials, [each.model for each in before.rollout.candidates]
-        for name in self._seats:
+        for name in self._replaces:
             if name not in known:
                 trials[name].restart = "it was added to the book"
             elif terms_of(before, name) != terms_of(self.book, name):
-                trials[name].restart = "the model, its seat, its prompt or the horizon has changed"
+                trials[name].restart = "the model, the model that it replaces, its prompt or the horizon has changed"
         for trial in trials.values():
             trial.rounds = [
                 each for each in trial.rounds if all(one.instrument in self.index_of for one in each.questions.values())
             ]
 
-    def handlers(self) -> Mapping[type[Event], Handler]:
-        """Return handlers for commands and new settings and, with candidates, for questions, verdicts and the clock."""
-        measuring: dict[type[Event], Handler] = {
-            VerdictRequested: self.on_verdict_requested,
-            VerdictGiven: self.on_verdict_given,
-            ClockTicked: self.on_clock_ticked,
-        }
-        return {
-            PromotionRequested: self.on_promotion_requested,
-            DemotionRequested: self.on_demotion_requested,
-            BookChanged: self.on_book_changed,
-            **(measuring if self._seats else {}),
-        }
-
-    # Seats
-
-    def voters(self, question: str) -> tuple[str, ...]:
-        """Return who votes on a question, in the order of `analysts.models`."""
-        holders = {seat: name for name, seat in self._seats.items() if self._votes_on(name, question)}
-        return tuple([holders.get(seat, seat) for seat in self.book.analysts.models])
-
-    def is_shadow(self, model: str, question: str) -> bool:
-        """Return whether a model is only measured on a question."""
-        return (model in self._seats or model in self._seats.values()) and model not in self.voters(question)
-
-    def requests(self, draft: VerdictRequested) -> list[VerdictRequested]:
-        """Return a question's request to every model but the screen, marked if its answer will not be counted."""
-        if not self._seats:
-            return [replace(draft, model=name) for name in self._others]
-        asked = [*self._others, *(name for name in self._seats if self.state.trials[name].stage != "stopped")]
-        voters = self.voters(draft.question)
-        return [replace(draft, model=name, shadow=name not in voters) for name in asked]
-
-    def _votes_on(self, model: str, question: str) -> bool:
-        stage = self.state.trials[model].stage
-        if stage != "share":
-            return stage == "full"
-        return int.from_bytes(sha256(f"{model}/{question}".encode()).digest()[:4]) % 100 < self._settings.share_pct
-
     def incumbent(self, model: str) -> str:
-        """Return the model that a candidate must beat: the latest earlier one with a full vote in its seat."""
-        seat, names = self._seats[model], list(self._seats)
-        earlier = [name for name in names[: names.index(model)] if self._seats[name] == seat]
-        return next((name for name in reversed(earlier) if self.state.trials[name].stage == "full"), seat)
+        """Return the model that a candidate must beat: the latest earlier one with a full vote in its place."""
+        replaced, names = self._replaces[model], list(self._replaces)
+        earlier = [name for name in names[: names.index(model)] if self._replaces[name] == replaced]
+        return next((name for name in reversed(earlier) if self.state.trials[name].stage == "full"), replaced)
 
     def _follow_incumbents(self) -> None:
         """Start a comparison again if its incumbent has changed: a lead over one model says nothing about another."""
-        for name in self._seats:
+        for name in self._replaces:
             trial, incumbent = self.state.trials[name], self.incumbent(name)
             if trial.rival != (rival := f"{incumbent} {version_of(self.book, incumbent)}"):
                 trial.rival, trial.in_stage, trial.is_announced = rival, 0.0, False
@@ -175,8 +139,11 @@ class Rollout(Agent[RolloutState]):
             asked = next((each for each in reversed(trial.rounds) if event.question in each.questions), None)
             if asked and event.model in (name, asked.incumbent):
                 is_stale = self._is_stale(asked.questions[event.question].instrument, event.observed_at)
-                asked.note(event, "HOLD" if is_stale else self._counted_as(event), self._price)
-        self._reset_due()
+                asked.note(
+                    event, "HOLD" if is_stale else self.view.voting.consensus.counted(event, self.book)[0], self._price
+                )
+        if self._replaces:
+            self._reset_due()
         return ()
 
     def on_clock_ticked(self, event: ClockTicked) -> list[Event]:
@@ -225,11 +192,11 @@ class Rollout(Agent[RolloutState]):
         return objection(trial.record, round(trial.in_stage), self._settings)
 
     def _price(self, instrument: str) -> float:
-        price: float = self._features.state.rows.item(self.index_of[instrument], f.PRICE)
+        price: float = self.view.market.rows.item(self.index_of[instrument], PRICE)
         return price
 
     def _is_stale(self, instrument: str, now: int) -> bool:
-        priced_at: int = self._features.state.seen.item(self.index_of[instrument], f.SEEN_OCCURRED_AT)
+        priced_at: int = self.view.market.seen.item(self.index_of[instrument], SEEN_OCCURRED_AT)
         return now - priced_at > self.book.risk.max_price_age_s * NS_PER_S
 
     def _reset_due(self) -> None:
@@ -256,7 +223,7 @@ class Rollout(Agent[RolloutState]):
         """End the trials of removed candidates, and restart those of changed ones: a record belongs to one version."""
         trials = self.state.trials
         for name, trial in list(trials.items()):
-            if name not in self._seats:
+            if name not in self._replaces:
                 yield self._move(event, name, "removed", "it is no longer among rollout.candidates")
                 del trials[name]
             elif trial.restart:
@@ -277,14 +244,33 @@ class Rollout(Agent[RolloutState]):
         return self.emit(ModelStageChanged, cause, **fields, stage=stage, reason=reason, operator=operator)
 
     def _unknown(self, model: str) -> str:
-        return "" if model in self._seats else "it is not among rollout.candidates"
+        return "" if model in self._replaces else "it is not among rollout.candidates"
+
+
+def panel_of(view: View, question: str) -> Panel:
+    """Return who votes on a question, and who else is asked."""
+    book, trials = view.book, cast("RolloutState", view.states[Rollout.name]).trials
+    replaces = {each.model: each.replaces for each in book.rollout.candidates}
+    holders = {
+        replaced: name for name, replaced in replaces.items() if _votes_on(book, name, trials[name].stage, question)
+    }
+    voters = tuple([holders.get(replaced, replaced) for replaced in book.analysts.models])
+    asked = [name for name in book.analysts.models if name != book.analysts.screen]
+    asked += [name for name in replaces if trials[name].stage != "stopped"]
+    return Panel(voters, tuple(asked), tuple([name for name in (*replaces, *replaces.values()) if name not in voters]))
+
+
+def _votes_on(book: Book, model: str, stage: Stage, question: str) -> bool:
+    if stage != "share":
+        return stage == "full"
+    return int.from_bytes(sha256(f"{model}/{question}".encode()).digest()[:4]) % 100 < book.rollout.share_pct
 
 
 def successor_of(book: Book, name: str, with_full_vote: Container[str]) -> str:
-    """Return the later candidate that votes in a candidate's seat on every question, or an empty string."""
-    seats = {each.model: each.replaces for each in book.rollout.candidates}
-    later = takewhile(lambda other: other != name, reversed(seats))
-    return next((other for other in later if seats[other] == seats[name] and other in with_full_vote), "")
+    """Return the later candidate that votes in a candidate's place on every question, or an empty string."""
+    replaces = {each.model: each.replaces for each in book.rollout.candidates}
+    later = takewhile(lambda other: other != name, reversed(replaces))
+    return next((other for other in later if replaces[other] == replaces[name] and other in with_full_vote), "")
 
 
 def version_of(book: Book, name: str) -> str:
@@ -298,6 +284,6 @@ def version_of(book: Book, name: str) -> str:
 def terms_of(book: Book, name: str) -> tuple[object, ...]:
     """Return what a candidate's record depends on. If any of it changes, the record is void."""
     model, analysts = book.models[name], book.analysts
-    seat = next(each.replaces for each in book.rollout.candidates if each.model == name)
+    replaced = next(each.replaces for each in book.rollout.candidates if each.model == name)
     steering = model.kind, version_of(book, name), model.endpoint, model.temperature
-    return *steering, seat, analysts.prompt_version, analysts.prompt, analysts.mask, book.rollout.horizon_min
+    return *steering, replaced, analysts.prompt_version, analysts.prompt, analysts.mask, book.rollout.horizon_min

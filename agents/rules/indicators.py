@@ -1,7 +1,7 @@
 """Indicators of an instrument: how each market event changes them.
 
 A rule takes and returns scalars, so that a compiled loop can keep an instrument's whole row in registers. Each rule is
-written once: `agents.bulk.scan` runs it over a span or a single event, and agents call it from Python.
+written once: `agents.scan.rows` runs it over a span or a single event, and agents call it from Python.
 
 Sources: EMA with alpha 2/(n+1), seeded by the first close; RSI and ATR with Wilder's smoothing (Wilder 1978, New
 Concepts in Technical Trading Systems), as running means until n bars are known; variance of returns with exponential
@@ -147,6 +147,14 @@ def step(row: Row, kind: int, number: int, occurred_at: int, values: Floats, i: 
     is_trade = kind == TRADE
     price = values[i, 0] if is_trade else 0.5 * (values[i, 0] + values[i, 1])
     return step_price(row, price, FROM_TRADES if is_trade else FROM_QUOTES, occurred_at, settings)
+
+
+@inlined
+def ema_side(bars: float, ema_fast: float, ema_slow: float, bars_needed: int) -> int:
+    """Return 1 if the fast EMA is above the slow one, -1 if it is below, and 0 if they are equal or still warm up."""
+    if bars < bars_needed or ema_fast == ema_slow:
+        return 0
+    return 1 if ema_fast > ema_slow else -1
 
 
 @inlined

@@ -6,7 +6,7 @@ from math import inf
 
 from quorum.agents.frame import Floats, Ints
 from quorum.agents.rules.kernels import in_place, inlined
-from quorum.agents.rules.records import DAILY_LOSS, DRAWDOWN, FLASH_MOVE, Limits, Row, Terms
+from quorum.agents.rules.records import DAILY_LOSS, DRAWDOWN, Limits
 
 
 @inlined
@@ -47,12 +47,6 @@ def fall_pct(value: float, start: float) -> float:
 
 
 @inlined
-def trips(equity: float, peak: float, terms: Terms, now: int) -> int:
-    """Return the bits of the limits that equity breaks. `peak` is the highest equity up to `now`."""
-    return losses(equity, peak, terms.day_start, terms.limits, (terms.drawdown_until, terms.daily_until), now)
-
-
-@inlined
 def losses(equity: float, peak: float, day_start: float, limits: Limits, until: tuple[int, ...], now: int) -> int:
     """Return the bits of the drawdown and the daily loss, if broken. Their breakers are open `until` these times.
 
@@ -67,14 +61,8 @@ def losses(equity: float, peak: float, day_start: float, limits: Limits, until: 
 
 
 @inlined
-def trips_by_move(row: Row, terms: Terms) -> int:
-    """Return FLASH_MOVE if a closed bar has moved too far, else 0. Each such bar extends the halt."""
-    return FLASH_MOVE if row.closes != 0.0 and abs(row.closed.move) * 100.0 > terms.limits.move else 0
-
-
-@inlined
 def is_limited(limits: Limits) -> bool:
-    """Return whether any limit is set. Without one, prices and marks are not maintained."""
+    """Return whether any limit is set. Without one, the highest equity is not maintained."""
     return limits.drawdown < inf or limits.daily_loss < inf or limits.move < inf
 
 

@@ -42,5 +42,5 @@ def regime_index(rows: Floats, k: int) -> int:
 
 
 def regime_of(row: Floats) -> Regime:
-    """Return the regime of an instrument, given its row of `FeaturesState.rows`."""
+    """Return the regime of an instrument, given its row of `MarketState.rows`."""
     return REGIMES[regime_index(row[None], 0)]

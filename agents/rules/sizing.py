@@ -11,6 +11,7 @@ from typing import Literal, cast
 import msgspec
 
 from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
 from quorum.schemas.book.settings import bounded
@@ -70,6 +71,13 @@ Reason = Literal[
     "already flat",
 ]
 """Why risk rejects a trade."""
+WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
+BAR_WAIT_NS = NS_PER_S
+"""How long an entry waits for bars of other venues that closed at the same time as the signal's."""
+RETRY_S = 3600
+"""Seconds until a trade is proposed again after a rejection that may pass with time."""
+LEAST_MOVE_TICKS = 0.1
+"""A price that moves less per bar stands still. That suggests a halt or a stuck feed rather than a safe market."""
 SIDE_OF: dict[Target, int] = {"long": 1, "short": -1, "flat": 0}
 ALREADY: dict[Target, Reason] = {"long": "already long", "short": "already short", "flat": "already flat"}
 
@@ -310,13 +318,13 @@ def passed_level(entry: TradeProposed | TradeApproved | Sizing, market: float, s
 
 
 class When(Enum):
-    """When a rejected trade is proposed again, if it is still called for."""
+    """When a rejected trade is proposed again, if the strategy still wants it."""
 
     NEXT_BAR = "with the next bar"
     LATER = "after an hour, or once a position has changed"
     EVENT = "once a position has changed, a breaker resets, an operator resumes the book, or a limit changes"
     OPEN = "once the venue is open"
-    NEW_GROUNDS = "once the rule has turned in between, or there is a new vote"
+    NEW_SIGNAL = "once the rule has turned in between, or there is a new vote"
     NOT_REFUSED = "nothing was refused"
 
 
@@ -344,13 +352,13 @@ RECONSIDERED: dict[Reason, When] = {
     "risk rule": When.NEXT_BAR,
     "risk rule failed": When.EVENT,
     "not the current contract": When.LATER,
-    "not shortable": When.NEW_GROUNDS,
-    "the price has passed the stop": When.NEW_GROUNDS,
-    "the price has passed the target": When.NEW_GROUNDS,
-    "similar trades lost": When.NEW_GROUNDS,
-    "losing pattern": When.NEW_GROUNDS,
-    "declined": When.NEW_GROUNDS,
-    "not confirmed in time": When.NEW_GROUNDS,
+    "not shortable": When.NEW_SIGNAL,
+    "the price has passed the stop": When.NEW_SIGNAL,
+    "the price has passed the target": When.NEW_SIGNAL,
+    "similar trades lost": When.NEW_SIGNAL,
+    "losing pattern": When.NEW_SIGNAL,
+    "declined": When.NEW_SIGNAL,
+    "not confirmed in time": When.NEW_SIGNAL,
     "a newer proposal takes its place": When.NOT_REFUSED,
     "another request awaits confirmation": When.NOT_REFUSED,
     "withdrawn": When.NOT_REFUSED,

@@ -181,7 +181,7 @@ class Interpreter:
             if type(answer) is tuple and len(answer) == len(("position", "state")) and memory is not None:
                 place = self._slot(Input(memory), k)
                 answer, values[place] = answer[0], _record(node.name, values[place], answer[1])
-            if type(answer) is float and answer == last[0] and not last.spent:
+            if type(answer) is float and answer == last[0] and not last.locked:
                 return
             wanted = next_wanted(last, _wanted(position if answer is None else answer), type(answer) is Want)
             if wanted != last:
@@ -204,7 +204,7 @@ def weekday_of(time: Any) -> Any:
 
 def next_wanted(last: Wanted, answer: Wanted, has_terms: bool) -> Wanted:  # noqa: FBT001 - compiled code calls it too
     """Return what is wanted after an answer. A bare number on the same side keeps the stop and the other terms."""
-    if answer.position * last.spent > 0.0:
+    if answer.position * last.locked > 0.0:
         return last
     if answer.position == 0.0:
         return Wanted(0.0, 0.0, 0.0, 0.0, 0.0, 0.0)

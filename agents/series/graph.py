@@ -46,7 +46,7 @@ class Wanted(NamedTuple):
     target: float = 0.0
     limit: float = 0.0
     minutes: float = 0.0
-    spent: float = 0.0
+    locked: float = 0.0
     """Side whose trade has ended. It counts as flat until the rule answers something else."""
 
 

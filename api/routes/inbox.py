@@ -11,7 +11,7 @@ import msgspec
 import numpy as np
 from fastapi import APIRouter, Query
 
-from quorum.agents.lessons.status import LESSON_EVENTS, lessons_in
+from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.api.wire import Json, Served, returns
 from quorum.reports.explain.causes import Entry
 from quorum.reports.explain.describe import describe

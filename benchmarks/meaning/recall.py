@@ -23,8 +23,9 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.realdata import REAL_DATA
-from quorum.agents.factcheck import Factcheck
-from quorum.agents.features import Features
+from quorum.agents.market.agent import Market
+from quorum.agents.market.ingestion import on_news_published
+from quorum.agents.state.view import View
 from quorum.agents.text.lexicon import claims, words
 from quorum.agents.text.meaning import embed
 from quorum.agents.text.similarity import sketch
@@ -106,12 +107,12 @@ def count_answers(pairs: Pairs, kind: type[NewsDiscarded | NewsVetted], **settin
     text = {"similar_pct": 75, "sources": ["a", "b"], **settings}
     instrument = {"id": "BTC/USD@bitfinex", "lot_size": "0.0001", "tick_size": "0.1"}
     book = parse_book({"name": "pairs", "instruments": [instrument], "text": text})
-    features, count = Features(book), 0
+    count = 0
     for pair in pairs:
-        agent = Factcheck(book, features)
+        agent = Market(View(book))
         for source, title in zip("ab", pair, strict=True):
             event = NewsPublished(id=source, key="BTC", occurred_at=1, observed_at=1, source=source, title=title)
-            answers = list(agent.on_news_published(event))
+            answers = list(on_news_published(agent, event))
         count += isinstance(answers[-1], kind)
     return count
 

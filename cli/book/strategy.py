@@ -48,9 +48,9 @@ def list_() -> None:
     Example: quorum strategy list
     """
     from quorum.agents import indicators
-    from quorum.agents.own_rule import rule_in
     from quorum.agents.series.define import Definition
     from quorum.agents.series.graph import settings_of
+    from quorum.agents.series.loading import rule_in
     from quorum.strategies.library import library
     from quorum.strategies.load import load
 

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from rich import box
 from rich.table import Column, Table
 
-from quorum.agents.lessons.search import search
-from quorum.agents.lessons.status import LessonEvent, lessons_in
+from quorum.agents.memory.search import search
+from quorum.agents.memory.status import LessonEvent, lessons_in
 from quorum.cli.lessons.sources import History
 from quorum.console import Console
 from quorum.formats import day

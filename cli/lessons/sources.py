@@ -11,8 +11,9 @@ from typing import NamedTuple
 import typer
 from msgspec.structs import replace
 
-from quorum.agents.lessons.search import Case
-from quorum.agents.lessons.status import Lesson
+from quorum.agents.memory.lessons import cases
+from quorum.agents.memory.search import Case
+from quorum.agents.memory.status import Lesson
 from quorum.cli.cluster import cluster, loaded_registry, running_book
 from quorum.interrupt import INTERRUPTED
 from quorum.replay.progress import run_with_progress
@@ -79,7 +80,7 @@ def of_live(name: str) -> History:
     desk = present_state(kafka, name).running.desk
     if desk is None or not desk.book.keeps_trades:
         raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
-    return History(desk.book, desk.lessons.cases(), list(desk.lessons.state.lessons.values()))
+    return History(desk.book, cases(desk.memory), list(desk.memory.state.lessons.lessons.values()))
 
 
 def review_steps(book: str, seq: int) -> list[Event]:

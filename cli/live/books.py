@@ -19,7 +19,7 @@ from quorum.schemas.errors import BookError, QuorumError
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from quorum.agents.pipeline import Desk
+    from quorum.agents.desk import Desk
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
     from quorum.streams.journal.registry import Registry
@@ -274,7 +274,7 @@ def _effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
     if desk is None:
         return
     held = {name: what for name, what in held_by(desk).items() if what != Held()}
-    refusal = change_refusal(before, after, held, withdrawable(desk.sizer.facts))
+    refusal = change_refusal(before, after, held, withdrawable(desk.view))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
     for name, what in held.items():
@@ -293,9 +293,9 @@ def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
 
     new = continued(desk, after, live(after.code))
     if after.strategy.rule != desk.book.strategy.rule:
-        if new.rule is None:
+        if new.strategy.ahead is None:
             yield "  the new rule takes over open positions; they keep their stops and targets"
-        elif any(side is not None for side in new.rule.state.sides):
+        elif any(side is not None for side in new.view.strategy.rule.sides):
             yield "  the new rule continues from the position that the old one wanted; stops and targets stay"
         else:
             yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
@@ -304,7 +304,7 @@ def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
             f"  the rule needs about {needed:,} more bars, and gives no signal to enter or exit where they are missing;"
             " `quorum live --warm-up` skips the wait"
         )
-    if new.breakers.find("rule"):
+    if new.view.risk.constraint("rule"):
         yield f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`"
 
 

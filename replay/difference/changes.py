@@ -13,8 +13,8 @@ from typing import Any, Literal, get_args
 import msgspec
 from msgspec import inspect
 
-from quorum.agents.own_rule import rule_in
 from quorum.agents.series.graph import settings_of
+from quorum.agents.series.loading import rule_in
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.schemas.book.book import Book

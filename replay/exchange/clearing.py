@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.agent import NEVER
-from quorum.agents.bulk.layout import UNBOUNDED, Bounds
 from quorum.agents.frame import BAR
-from quorum.agents.portfolio import Position, change_position
 from quorum.agents.rules.margin import Holding, cushion, liquidation_price, price_after
 from quorum.agents.rules.money import ZERO, add, divide, exact, magnitude, multiply, negative, plain, quantize, subtract
+from quorum.agents.rules.position import Position, change_position
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs
 from quorum.replay.exchange.holdings import Carried, ExchangeState
 from quorum.replay.exchange.path import Leg, Moment, prices_for

@@ -10,11 +10,11 @@ from collections import OrderedDict
 
 import numpy as np
 
-from quorum.agents.agent import NEVER, pack, unpack
-from quorum.agents.bulk.layout import UNBOUNDED, Watch
-from quorum.agents.bulk.touch import first_touch
 from quorum.agents.frame import TRADE, Frame
 from quorum.agents.rules.kernels import Specialized
+from quorum.agents.rules.snapshot import NEVER, pack, unpack
+from quorum.agents.scan.layout import UNBOUNDED, Watch
+from quorum.agents.scan.touch import first_touch
 from quorum.replay.exchange.costs import below_min_notional, refusal
 from quorum.replay.exchange.holdings import ExchangeState, empty_state
 from quorum.replay.exchange.matching import Working, is_late, meets, see, tightened

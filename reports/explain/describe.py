@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from quorum.agents.consensus import takes_side
 from quorum.agents.rollout.record import accuracy_of
+from quorum.agents.state.voting import takes_side
 from quorum.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS

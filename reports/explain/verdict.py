@@ -13,7 +13,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.analysts import digest_of
+from quorum.agents.voting.prompt import digest_of
 from quorum.connectors.models.prompts import Rendered, render, sent_sha256
 from quorum.connectors.models.provider import corrected
 from quorum.reports.explain.evidence import Answer, Signal

@@ -7,9 +7,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.calendar import Calendar
-from quorum.agents.rules.sizing import When, proposed_again
-from quorum.agents.strategy import RETRY_S
+from quorum.agents.rules.calendar import Calendar
+from quorum.agents.rules.sizing import RETRY_S, When, proposed_again
 from quorum.formats import moment, span
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.misses import Miss, misses, setting_of
@@ -211,7 +210,7 @@ def _ends_signal(order: OrderRequested) -> bool:
 def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int) -> bool:
     """Return whether a rejection still holds the book back. One that was due to a halt is explained by that halt."""
     when = proposed_again(refusal.reason)
-    if when is When.NEW_GROUNDS:
+    if when is When.NEW_SIGNAL:
         return grounds is None or grounds.seq <= refusal.seq
     return when not in (When.EVENT, When.OPEN) and refusal.observed_at > retried_by
 

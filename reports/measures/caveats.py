@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from quorum import formats
-from quorum.agents.own_rule import NOT_AMENDED
+from quorum.agents.strategy.rule import NOT_AMENDED
 from quorum.reports.measures.decisions import QuestionRecord
 from quorum.reports.measures.marks import Marks
 from quorum.reports.measures.standstill import TradingWatch

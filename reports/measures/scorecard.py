@@ -11,8 +11,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents.frame import Floats
-from quorum.agents.outcomes.scorecards import TIMEFRAMES, profit_factor, timeframe_index
 from quorum.agents.rules.regime import REGIMES
+from quorum.agents.rules.scorecards import TIMEFRAMES, profit_factor, timeframe_index
 from quorum.reports.measures.calibration import DIGITS, Calibration, calibration_of
 from quorum.reports.measures.intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_MS

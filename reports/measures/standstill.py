@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.own_rule import NOT_AMENDED, NOT_SHORTABLE
 from quorum.agents.rules.sizing import When, proposed_again
+from quorum.agents.strategy.rule import NOT_AMENDED, NOT_SHORTABLE
 from quorum.reports.measures.derivatives import DerivativesWatch
 from quorum.reports.measures.markets.holdings import Holdings
 from quorum.reports.measures.trades import iso

@@ -8,9 +8,9 @@ from typing import Any
 
 import msgspec
 
-from quorum.agents.lessons.conditions import case_of
-from quorum.agents.lessons.search import Case
-from quorum.agents.lessons.status import LESSON_EVENTS, Lesson, lessons_in
+from quorum.agents.memory.conditions import case_of
+from quorum.agents.memory.search import Case
+from quorum.agents.memory.status import LESSON_EVENTS, Lesson, lessons_in
 from quorum.formats import day, percent
 from quorum.reports.measures.intervals import wilson
 from quorum.schemas.book.book import Book

@@ -156,7 +156,7 @@ class Market(dict[str, Prices]):
     def highest_value(self, exposures: Mapping[str, float], after: int, until: int) -> float | None:
         """Return the highest value of positions at the prices between two journal entries; None if there are none.
 
-        It counts the values that the drawdown breaker checks; see `agents.bulk.scan.weigh`.
+        It counts the values that the drawdown breaker checks; see `agents.scan.rows.weigh`.
         """
         spans = {name: (each.row_at(after) + 1, each.row_at(until) + 1) for name, each in self.items()}
         if all(lo == hi for lo, hi in spans.values()) or not all(spans.get(name, (0, 0))[0] for name in exposures):

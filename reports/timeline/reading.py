@@ -14,9 +14,9 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
-from quorum.agents.agent import NEVER
-from quorum.agents.features import bars_needed
 from quorum.agents.frame import TRADE, WIDTH, Frame, Ints
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.market import bars_needed
 from quorum.collector import gc_paused
 from quorum.connectors.archive.folders import MARKET_KINDS
 from quorum.reports.timeline.timeline import Timeline, seq_of

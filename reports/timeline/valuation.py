@@ -10,10 +10,10 @@ from typing import Any, get_args
 
 from msgspec.structs import replace
 
-from quorum.agents.consensus import electorate, is_voided
 from quorum.agents.rules.limits import fall_pct
 from quorum.agents.rules.margin import Holding, liquidation_price
 from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract, to_cent
+from quorum.agents.state.voting import is_voided, voting_setup
 from quorum.reports.projection import Projection
 from quorum.reports.state import (
     BookState,
@@ -195,7 +195,7 @@ class Valuation:
             self._peak = equity
         if equity > 0.0:
             self._peak *= (equity + float(paid)) / equity
-        is_same_vote = electorate(before) == electorate(self.book)
+        is_same_vote = voting_setup(before) == voting_setup(self.book)
         voted_on = {each.id for each in self.book.instruments if is_same_vote}
         self._signals = {name: each for name, each in self._signals.items() if name in voted_on}
         self._questions = {id: each for id, each in self._questions.items() if each.instrument in voted_on}

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from quorum.agents.rules.money import CENT, add, quantize, subtract
-from quorum.agents.screen import ends_question
+from quorum.agents.voting.screen import ends_question
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Data, backtest
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
@@ -68,7 +68,7 @@ class Coalitions:
         run = backtest(book, Data(self._frames, self._inputs), gateway, sink=log)
         start, end = (int(self._frames[i].observed_at[i]) if self._frames else run.now for i in (0, -1))
         equity = {day: value for day, value in log.equity.items() if _day(start) <= day < _day(end)}
-        equity[_day(end)] = run.desk.portfolio.equity()
+        equity[_day(end)] = run.desk.view.equity()
         return Played(
             profit=quantize(subtract(equity[_day(end)], book.cash), CENT),
             profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},

@@ -11,7 +11,7 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.agents.rules.money import ZERO, plain
 from quorum.research.gap.session import Counterparts
 from quorum.schemas.base import Event
@@ -89,7 +89,7 @@ class Account:
         if isinstance(entry, FundingPaid):
             line.cost += entry.amount
             return
-        quantity, multiplier = entry.quantity, desk.book.instruments[desk.features.index_of[entry.key]].multiplier
+        quantity, multiplier = entry.quantity, desk.book.instruments[desk.view.index_of[entry.key]].multiplier
         if isinstance(entry, OrderFilled):
             quantity = quantity if entry.side == "buy" else -quantity
             line.cost += entry.fee
@@ -109,8 +109,8 @@ class Account:
 
     def mark(self, desk: Desk) -> None:
         """Record a desk's last prices and its profit."""
-        self.units |= {name: desk.portfolio.unit(k) for name, k in desk.features.index_of.items()}
-        self.profit = plain(desk.portfolio.equity() - desk.book.cash)
+        self.units |= {name: desk.view.unit(k) for name, k in desk.view.index_of.items()}
+        self.profit = plain(desk.view.equity() - desk.book.cash)
 
     def revalued(self, instrument: str, unit: Decimal) -> Decimal:
         """Return how much more the open position is worth at this replay's last price than at `unit`."""

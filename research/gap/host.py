@@ -13,9 +13,9 @@ from itertools import count
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.agent import NEVER
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
+from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK
@@ -59,7 +59,7 @@ class Host:
         lo, n = 0, len(self._market.frame)
         while lo < n and not self._running.is_retired:
             hi = min(n, lo + FRAME_ROWS)
-            market = self._market.select(np.arange(lo, hi), self._desk.features.instruments)
+            market = self._market.select(np.arange(lo, hi), self._desk.view.instruments)
             changed_at = self._run_rows(market) or self._run_until(self._place_of(hi))
             lo = hi if changed_at is None else max(lo, self._market.count_before(*changed_at))
         while self._run_until(self._place_of(n)):
@@ -157,8 +157,8 @@ class Host:
         is_real = self._session.has_real_funding and self._step >= Step.FUNDING
         if isinstance(entry, FundingSettled):
             self._report([] if is_real else self._venue.on_funding(entry))
-        elif is_real and (k := self._desk.features.index_of.get(entry.key)) is not None:
-            return self._venue.charge(entry, self._desk.portfolio.quantity(k))
+        elif is_real and (k := self._desk.view.index_of.get(entry.key)) is not None:
+            return self._venue.charge(entry, self._desk.portfolio.state.quantity(k))
         return entry
 
     def _confirm(self, command: TradeConfirmed | TradeDeclined) -> list[Event]:
@@ -167,8 +167,8 @@ class Host:
         own = self._confirmations.get((live.instrument, live.side, live.request)) if live else None
         if own is None or own == command.confirmation:
             return desk.apply(command)
-        refused = desk.authority.refuse(command)
-        return desk.follow([refused] if refused else desk.handle(replace(command, confirmation=own)))
+        refused = desk.risk.refuse(command)
+        return desk.follow(command, [refused] if refused else desk.handle(replace(command, confirmation=own)))
 
     def _route(self, answers: list[Event]) -> None:
         self._account.note(answers)

@@ -56,7 +56,7 @@ class Episode(Backtest):
         observation, now, truncated = self.observe(), self.now, self._point == self._last
         if truncated:  # as at the end of a replay, fills that are on their way still count
             list(self._running)
-        before, self._equity = self._equity, self.desk.portfolio.equity()
+        before, self._equity = self._equity, self.desk.view.equity()
         ended = self._why_ended()
         self.is_over = truncated or bool(ended)
         return observation, float(self._equity - before), bool(ended), truncated, self.info(now, ended)
@@ -71,11 +71,11 @@ class Episode(Backtest):
         return {"time_ns": now, **accounts, "rejected": self._rejected, "ended": ended}
 
     def _want(self, position: float) -> None:
-        self._wanted, features = position, self.desk.features
+        self._wanted, view = position, self.desk.view
         self._push(
             PositionPredicted(
-                id=market_id(features.instruments[0], "action", self._point),
-                key=features.instruments[0],
+                id=market_id(view.instruments[0], "action", self._point),
+                key=view.instruments[0],
                 occurred_at=self.now,
                 observed_at=self.now + self._decision_ns,
                 model_sha256=self._digest,
@@ -87,7 +87,7 @@ class Episode(Backtest):
         """Return why no action matters any more, or an empty string. A later command might lift a halt."""
         if self._equity <= 0:
             return "the book has lost all its capital"
-        is_flat = not self.desk.portfolio.quantity(0) and not self.desk.orders.state.working
+        is_flat = not self.desk.portfolio.state.quantity(0) and not self.desk.orders.state.working
         return self._watch.why_halted if is_flat and self.now > self._last_command_at else ""
 
     def _follow(self, event: Event) -> None:

@@ -9,10 +9,13 @@ import numpy as np
 from gymnasium import spaces
 from msgspec.structs import replace
 
-from quorum.agents.analysts import Analysts
-from quorum.agents.features import MAX_TEXTS
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats
-from quorum.agents.pipeline import Desk
+from quorum.agents.market.agent import MAX_TEXTS
+from quorum.agents.pipeline import HANDLERS
+from quorum.agents.state.view import View
+from quorum.agents.voting import questions
+from quorum.agents.voting.agent import Voting
 from quorum.research.gym.market import CANDLES
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import AnalystSettings, Book
@@ -38,31 +41,32 @@ def observation_space(book: Book) -> spaces.Dict:
 
 
 class Observer:
-    """Watches a desk. Analysts that never ask choose the texts, so a policy reads what a voter would."""
+    """Watches a desk. It selects texts as for a voter, without asking a model."""
 
     def __init__(self, desk: Desk) -> None:
         """Start without texts."""
         self._desk, self._capital = desk, float(desk.book.cash)
         silent = replace(desk.book, analysts=AnalystSettings(models=("policy",), on_news=False))
-        self._analysts = Analysts(silent, desk.features, desk.rollout, lambda *_: ())
-        self._handlers = {kind: each for kind, each in self._analysts.handlers().items() if kind is not ClockTicked}
+        self._voting = Voting(View(silent))
+        self._voting.view.show("market", desk.market.state)
 
     def apply(self, event: Event) -> None:
         """Follow texts and their fact checks."""
-        if handler := self._handlers.get(type(event)):
-            list(handler(event))  # it may be a generator
+        for handler in () if type(event) is ClockTicked else HANDLERS.get(type(event).__name__, ()):
+            if handler.__module__ == questions.__name__:
+                list(handler(self._voting, event))  # it may be a generator
 
     def observe(self, candles: Floats, now: int, wanted: float) -> Observation:
         """Return the observation at `now`. `wanted` is the position that the policy chose last."""
-        desk, portfolio = self._desk, self._desk.portfolio
-        instrument = desk.features.instruments[0]
-        count, tone = desk.features.tone(instrument, now)
-        news = "\n".join(" ".join(part.text.split()) for part in self._analysts.text_parts(instrument, now))
-        held = portfolio.exposures.item(0) * portfolio.prices.item(0)
-        amounts = held, held - float(portfolio.state.positions[0].cost), held + portfolio.cash_float
+        desk, portfolio = self._desk, self._desk.portfolio.state
+        instrument = desk.view.instruments[0]
+        count, tone = desk.view.tone(instrument, now)
+        news = "\n".join(" ".join(part.text.split()) for part in self._voting.view.text_parts(instrument, now))
+        held = portfolio.exposures.item(0) * desk.view.price(0)
+        amounts = held, held - float(portfolio.positions[0].cost), held + portfolio.cash_float
         return {
             "candles": candles,
             "sentiment": np.array((tone, count)),
             "news": _UNLISTED.sub("?", news),
-            "account": np.array([wanted, desk.orders.state.heading.item(0), *(x / self._capital for x in amounts)]),
+            "account": np.array([wanted, desk.orders.state.sides[0], *(x / self._capital for x in amounts)]),
         }

@@ -12,7 +12,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.analysts import digest_of, instruction_of
+from quorum.agents.voting.prompt import digest_of, instruction_of
 from quorum.connectors.models.mask.question import as_shown, relabeled
 from quorum.research.recall.history import History, Move
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id

@@ -9,10 +9,10 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum import formats
-from quorum.agents.features import bars_needed
+from quorum.agents.desk import Desk
 from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
-from quorum.agents.pipeline import Desk
 from quorum.agents.series.warmup import bars_until_warm, learned
+from quorum.agents.state.market import bars_needed
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -49,7 +49,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     """
     interval_ns, needed = book.features.bar_s * NS_PER_S, bars_needed(book)
     sent = bar_count = min(needed * SETTLED, MAX_BARS)
-    gap, rule = needed, Desk(book, live(book.code)).rule
+    gap, rule = needed, Desk(book, live(book.code)).strategy.ahead
     model = model_of(book)
     graph = rule.graph if rule else FeatureRows(book, model, may_compile=False).graph if model else None
     if graph:

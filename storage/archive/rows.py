@@ -24,7 +24,7 @@ IntOrInts = TypeVar("IntOrInts", int, Ints)
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """Columns of equal length, as in `agents.bulk.frame.Frame`. Rows of one source are sorted by `observed_at`."""
+    """Columns of equal length, as in `agents.frame.Frame`. Rows of one source are sorted by `observed_at`."""
 
     kind: Ints
     instrument: Ints

@@ -11,7 +11,7 @@ from functools import lru_cache
 from types import ModuleType
 from typing import overload
 
-from quorum.agents.own_risk.define import checks_in
+from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition, Function
 from quorum.agents.series.evaluate import USER_FILE, described
 from quorum.schemas.book.code import Code

@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from quorum.agents.agent import pack, unpack
-from quorum.agents.authority import Authority
 from quorum.agents.frame import Floats, Frame
+from quorum.agents.rules.authority import Authority
+from quorum.agents.rules.snapshot import pack, unpack
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
 from quorum.connectors.files.trust import is_trusted, trusted_copy
@@ -139,7 +139,8 @@ class LivePredictor:
         self._valid_ns = book.features.bar_s * NS_PER_S + GRACE_NS
         self._unanswered: dict[float, tuple[Frame, Floats]] = {}
         self._book, self._instruments = book.name, tuple(each.id for each in book.instruments)
-        self._authority, self._seq, self._failure = Authority(book), 0, ""
+        self._authority, self._seq, self._failure = Authority(), 0, ""
+        self._settings = book
 
     def read(self, entries: Iterable[Event]) -> None:
         """Advance the features by entries of a journal partition. An unanswered bar gives way to a newer one."""
@@ -160,7 +161,7 @@ class LivePredictor:
 
     def _adopt(self, history: HistoryGiven) -> None:
         graph, state = self.features.graph, (self.features.values, self.features.forming)
-        if self._authority.refuse(history) is None:
+        if not self._authority.refuse(self._settings, history):
             with suppress(ValueError, msgspec.DecodeError):  # for other features; the desk says if these stay cold
                 adopt(graph, self._instruments, history.series, state, history.observed_at // NS_PER_S)
 

@@ -19,10 +19,10 @@ _KIND_BY_TEXT: tuple[tuple[str, re.Pattern[str], NoticeKind | None], ...] = (
     ("", re.compile(r"^the budget of "), "budget"),
     ("", re.compile(r"^calls to \S+ are paused: "), "model"),
     ("", re.compile(r"^a fill was not booked: "), "invariant"),
-    ("breakers", re.compile(r": the \w+ breaker tripped at \S+( \S+)? [(]limit [^)]+[)] and [a-z ,]+\Z"), None),
-    ("breakers", re.compile(r"and resume the book, or kill it\Z"), "rule"),
-    ("breakers", re.compile(r""), "invariant"),
-    ("own_risk", re.compile(r""), "rule"),
+    ("risk", re.compile(r"^(paused|resumed|kill switch pulled|limits changed) by "), "other"),
+    ("risk", re.compile(r": the \w+ breaker tripped at \S+( \S+)? [(]limit [^)]+[)] and [a-z ,]+\Z"), None),
+    ("risk", re.compile(r"and resume the book(, or kill it|; exits still work)\Z"), "rule"),
+    ("risk", re.compile(r""), "invariant"),
 )
 """The agent ("" for a worker), its text, and the kind; the first match counts.
 
@@ -52,7 +52,7 @@ def report(event: Event, outbox: Outbox, now: int) -> None:
 def kind_of(alert: AlertRaised) -> NoticeKind | None:
     """Return the kind of an alert, or None if it only repeats a `BreakerTripped`."""
     kinds = (kind for agent, pattern, kind in _KIND_BY_TEXT if pattern.search(alert.text) and _is_by(alert, agent))
-    return next(kinds, "other")
+    return "other" if alert.refuses else next(kinds, "other")
 
 
 def _is_by(alert: AlertRaised, agent: str) -> bool:

@@ -8,7 +8,7 @@ from hashlib import blake2b, sha256
 
 import msgspec
 
-from quorum.agents.features import BARS
+from quorum.agents.rules.records import BARS
 from quorum.agents.running import RunningBook, bars_needed_by
 from quorum.agents.series.warmup import is_warm
 from quorum.replay.software import Software, this_software
@@ -196,11 +196,11 @@ class BookHost:
     def bars_needed(self) -> int:
         """Return how many bars must close before the book's rule can decide."""
         desk = self.running.desk
-        if desk is None or desk.rule is None:
+        if desk is None or (ahead := desk.strategy.ahead) is None:
             return 0 if desk is None else bars_needed_by(desk, self.now)
-        if desk.rule.state.has_failed or is_warm(desk.rule.graph, desk.rule.ahead.settled()[0]):
+        if desk.strategy.state.rule.has_failed or is_warm(ahead.graph, ahead.settled()[0]):
             return 0
-        seen = int(desk.features.state.rows[:, BARS].min())
+        seen = int(desk.market.state.rows[:, BARS].min())
         then, needed = self._estimate or (seen, 0)
         if 2 * (seen - then) >= needed:  # an estimate is costly, so it is counted down to half
             then, needed = self._estimate = seen, bars_needed_by(desk, self.now)

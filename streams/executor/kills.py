@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from confluent_kafka import OFFSET_BEGINNING
 from msgspec.structs import replace
 
-from quorum.agents.authority import MAX_AGE_NS, Authority
 from quorum.agents.executor.messages import Kill
+from quorum.agents.rules.authority import MAX_AGE_NS, Authority
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
@@ -45,7 +45,7 @@ class Kills:
             if not now - MAX_AGE_NS <= command.occurred_at <= written_at + MAX_CLOCK_SKEW_NS:
                 continue
             is_for_here = not command.signature or command.deployment == self._deployment
-            if is_for_here and Authority(book).refuse(replace(command, observed_at=now)) is None:
+            if is_for_here and not Authority().refuse(book, replace(command, observed_at=now)):
                 yield Kill(min(command.occurred_at, now))
 
     def close(self) -> None:

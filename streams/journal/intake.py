@@ -11,7 +11,7 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.files.trust import is_trusted
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id

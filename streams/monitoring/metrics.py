@@ -293,10 +293,10 @@ def show_book(host: ShownBook) -> None:
     book = desk.book
     for gauge in (BREAKER, POSITION):
         _remove(gauge, {book.name})
-    for trip in desk.breakers.state.open:
-        BREAKER.labels(book.name, trip.instrument or book.name, trip.rule).set(trip.action != "alert")
+    for trip in desk.risk.state.set_by("breaker"):
+        BREAKER.labels(book.name, trip.instrument or book.name, trip.reason).set(trip.effect != "none")
     for index, instrument in enumerate(book.instruments):
-        POSITION.labels(book.name, instrument.id).set(float(desk.portfolio.quantity(index)))
+        POSITION.labels(book.name, instrument.id).set(float(desk.portfolio.state.quantity(index)))
 
 
 def verdict(event: VerdictGiven | VerdictFailed) -> None:

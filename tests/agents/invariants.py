@@ -7,11 +7,10 @@ from decimal import ROUND_UP, Context, Decimal, localcontext
 
 import msgspec
 
-from quorum.agents import features as f
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
-from quorum.agents.risk.agent import Risk
-from quorum.agents.rules.invariants import is_conserved
+from quorum.agents.risk.breakers.invariants import is_conserved
+from quorum.agents.rules import records as f
 from quorum.agents.rules.money import exact
 from quorum.agents.rules.order import MAX_ATTEMPTS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
@@ -57,7 +56,6 @@ class Witness:
     def switch_to(self, desk: Desk) -> None:
         """Continue with a desk restored from the last one."""
         self.desk = desk
-        [self._risk] = [agent for agent in desk.agents if isinstance(agent, Risk)]
 
     def apply(self, event: Event) -> list[Event]:
         """Apply an event as the next journal entry."""
@@ -115,15 +113,15 @@ class Witness:
             self._check_order(answer)
 
     def _check_approval(self, approval: TradeApproved) -> None:
-        desk, limits = self.desk, self._risk.limits
+        desk, limits = self.desk, self.desk.risk.state.limits
         self._approvals[approval.id] = approval
         assert approval.proposal in self._known_ids
         kind = f"exit {approval.side}" if approval.reduce_only else "entry"
         assert (approval.proposal, kind) not in self._approved_proposals, "two approvals of one trade"
         self._approved_proposals.add((approval.proposal, kind))
-        index = desk.features.index_of[approval.instrument]
+        index = desk.view.index_of[approval.instrument]
         instrument = desk.book.instruments[index]
-        held = desk.portfolio.quantity(index)
+        held = desk.portfolio.state.quantity(index)
         odd = abs(held) % instrument.lot_size if approval.reduce_only else 0  # left by a fee in the coin
         assert approval.quantity % instrument.lot_size in (0, odd), "not a whole number of lots"
         if approval.reduce_only:
@@ -136,10 +134,10 @@ class Witness:
         adds_to = approval.adds_to or ZERO
         assert max(held * (1 if approval.side == "buy" else -1), ZERO) == adds_to, "an entry ignores what is held"
         assert not self._halted, "a paused book opens nothing"
-        assert not desk.breakers.halts(index), "a tripped breaker opens nothing"
-        price = exact(float(desk.features.state.rows[index, f.PRICE]))
+        assert not desk.view.open_breaker(index, "flat", "no_increase"), "a tripped breaker opens nothing"
+        price = exact(float(desk.market.state.rows[index, f.PRICE]))
         notional = approval.quantity * price * instrument.multiplier
-        equity = desk.portfolio.equity()
+        equity = desk.view.equity()
         assert notional >= instrument.min_notional
         position = notional + adds_to * price * instrument.multiplier
         assert position <= equity * exact(limits.max_position_pct) / 100
@@ -150,18 +148,18 @@ class Witness:
         self._entry_days.append(approval.observed_at // NS_PER_DAY)
         if limits.max_orders_per_day is not None:
             assert self._entry_days.count(self._entry_days[-1]) <= limits.max_orders_per_day
-        priced_at = int(desk.features.state.seen[index, f.SEEN_OCCURRED_AT])
+        priced_at = int(desk.market.state.seen[index, f.SEEN_OCCURRED_AT])
         assert approval.observed_at - priced_at <= limits.max_price_age_s * NS_PER_S, "an entry on an old price"
         assert approval.place_by == approval.observed_at + limits.max_order_delay_s * NS_PER_S
         assert approval.expires_at >= approval.observed_at
 
     def _exposure(self, index: int) -> Decimal:
         """Return the notional held now, or after all working entries have filled if that is larger."""
-        held = self.desk.portfolio.quantity(index)
+        held = self.desk.portfolio.state.quantity(index)
         name = self.desk.book.instruments[index].id
         opening = (working for order, working in self._unfilled.items() if order not in self._reduce_only)
         expected = held + sum((left for instrument, left in opening if instrument == name), ZERO)
-        return max(abs(held), abs(expected)) * self.desk.portfolio.unit(index)
+        return max(abs(held), abs(expected)) * self.desk.view.unit(index)
 
     def _follow_order(self, event: Event) -> None:
         """Track the unfilled quantity of entries and exits."""
@@ -184,7 +182,7 @@ class Witness:
             self._check_child(order, approval)
         elif order.role in ("entry", "exit"):
             earlier = self._orders_by_approval.setdefault(order.approval, [])
-            held = abs(self.desk.portfolio.quantity(self.desk.features.index_of[order.instrument]))
+            held = abs(self.desk.portfolio.state.quantity(self.desk.view.index_of[order.instrument]))
             quantity = held if earlier else approval.quantity
             if earlier and order.exit_kind in PARTIAL_EXITS:
                 quantity = min(held, approval.quantity - sum(self._filled.get(name, ZERO) for name in earlier))
@@ -228,7 +226,7 @@ class Witness:
         entries += [each.terms.side for each in self.desk.orders.state.schedules.values() if each.index == index]
         if entries:
             return 1 if entries[-1] == "buy" else -1
-        held = self.desk.portfolio.quantity(index)
+        held = self.desk.portfolio.state.quantity(index)
         return 0 if any(order.closes_all for order in working) else (held > 0) - (held < 0)
 
     def _check_state(self) -> None:
@@ -237,11 +235,12 @@ class Witness:
         assert is_conserved(accounts, desk.book.cash)
         for position in accounts.positions:
             assert position.quantity or not position.cost
-        for index, heading in enumerate(desk.orders.state.heading.tolist()):
+        for index, heading in enumerate(desk.orders.state.sides):
             listings = desk.orders.listings[index]
             assert heading == sum(map(self._heading, listings if index == listings[0] else [index]))
-        assert desk.due == min(agent.state.due for agent in desk.agents)
-        scanned = (
-            (desk.portfolio, desk.breakers) if desk.breakers.day_at == desk.breakers.state.due else (desk.portfolio,)
-        )
-        assert desk.dispatch_due == min(agent.state.due for agent in desk.agents if agent not in scanned)
+        states = [agent.state for agent in desk.agents.values()]
+        states += [part for state in states for part in state.parts().values()]
+        assert desk.due == min(state.due for state in states)
+        breakers = desk.risk.state.breakers
+        scanned = (accounts, breakers) if breakers.day_at == breakers.due else (accounts,)
+        assert desk.dispatch_due == min(state.due for state in states if all(state is not each for each in scanned))

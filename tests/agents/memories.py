@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
+from quorum.agents.desk import Desk
 from quorum.agents.memory.history import FACTS, Stored
 from quorum.agents.memory.situation import DIMENSIONS, LIMIT
-from quorum.agents.pipeline import Desk
 from quorum.schemas.base import NS_PER_MIN
 
 
@@ -20,7 +20,7 @@ def fill_memory(desk: Desk, count: int, now: int) -> None:
     facts["return_pct"] = random.normal(0, 1, count)
     facts["pnl"] = facts["return_pct"] * 100
     name = desk.book.instruments[0].id
-    desk.trades.state.closed = Stored(
+    desk.memory.state.trades.closed = Stored(
         count=count, facts=facts, vectors=vectors, labels=[(name, "long", "calm", (), ())]
     )
     desk.restore(desk.snapshot())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TypeVar
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book

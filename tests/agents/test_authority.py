@@ -112,9 +112,9 @@ def test_a_forged_command_has_no_effect_and_raises_an_alert(command: Command, wh
 def refusal(book: RunningBook, command: Command) -> str:
     """Return why a command is refused; fail if it has any other effect."""
     assert book.desk is not None
-    before = book.desk.book, [agent.snapshot() for agent in book.desk.agents]
+    before = book.desk.book, [agent.snapshot() for agent in book.desk.agents.values()]
     alert, *others = send(book, command)
-    assert (book.desk.book, [agent.snapshot() for agent in book.desk.agents]) == before
+    assert (book.desk.book, [agent.snapshot() for agent in book.desk.agents.values()]) == before
     assert isinstance(alert, AlertRaised)
     assert (alert.severity, alert.refuses) == ("critical", command.id)
     assert all(isinstance(event, BookChangeRefused) for event in others)
@@ -145,8 +145,8 @@ def test_a_confirm_only_key_answers_trades_and_nothing_else() -> None:
     assert book.desk is not None
     for n, kind in enumerate((TradeConfirmed, TradeDeclined)):
         answer = make_input(kind, n + 2, BOOK.name, operator="ann", confirmation="c")
-        assert book.desk.authority.refuse(sign(answer, EVE)) is not None
-        assert book.desk.authority.refuse(sign(answer)) is None
+        assert book.desk.risk.refuse(sign(answer, EVE)) is not None
+        assert book.desk.risk.refuse(sign(answer)) is None
 
 
 def test_a_book_needs_one_key_that_is_not_confirm_only() -> None:

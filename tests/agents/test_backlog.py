@@ -34,7 +34,7 @@ def test_entries_refused_during_a_backlog_are_proposed_after_it() -> None:
     assert (tripped.rule, tripped.value, tripped.until) == ("backlog", 16 * 60, at(20))
     assert only(TradeRejected, scene.send(vote(5, "BUY"))).limit == "backlog"
     assert scene.market([101.0] * 14, 6) == [], "it is not asked again with every bar"
-    assert scene.desk.features.state.rows[0, 3] == 101.0, "it learns"
+    assert scene.desk.market.state.rows[0, 3] == 101.0, "it learns"
     assert only(BreakerReset, scene.send(clock(20))).reason == "caught_up"
     answers = scene.market([102.0], 21)
     assert targets(answers) == ["long"]
@@ -135,4 +135,4 @@ def test_an_expired_entry_is_proposed_again_on_the_next_bar() -> None:
     answers = scene.market([100.0], 5)
     assert targets(answers) == ["long"]
     fill_all(scene, answers)
-    assert scene.desk.portfolio.quantity(scene.desk.features.index_of[BTC]) > 0
+    assert scene.desk.portfolio.state.quantity(scene.desk.view.index_of[BTC]) > 0

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.agent import NEVER
+from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusFailed, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
@@ -60,7 +60,7 @@ def test_a_daily_loss_beyond_the_limit_blocks_entries_until_midnight(side: str) 
     sign = 1 if side == "long" else -1
     scene = breaker_scene(max_daily_loss_pct=1.0)
     trade_at(scene, 2, side, 100.0)
-    assert scene.desk.portfolio.quantity(0) == sign * 500
+    assert scene.desk.portfolio.state.quantity(0) == sign * 500
     assert scene.send(bar(3, 100.0 - sign * 2.0)) == [], "a loss of exactly the limit is no breach"
     tripped = only(BreakerTripped, scene.send(bar(4, 100.0 - sign * 2.5)))
     assert (tripped.rule, tripped.limit, tripped.until, tripped.key) == ("daily_loss", 1.0, at(DAY), "book")
@@ -256,7 +256,7 @@ def test_a_single_fill_that_reverses_the_position_ends_a_trade() -> None:
     trade_at(scene, 2, "long", 100.0)
     scene.send(bar(3, 50.0))
     entry = all_of(OrderRequested, scene.send(proposal(3, "short", 50.0)))[-1]
-    assert entry.quantity > scene.desk.portfolio.quantity(0), "half of the equity at half of the price"
+    assert entry.quantity > scene.desk.portfolio.state.quantity(0), "half of the equity at half of the price"
     assert only(BreakerTripped, scene.send(filled(entry, 50.0))).rule == "losing_streak"
 
 
@@ -309,7 +309,7 @@ def test_without_limits_nothing_trips_and_no_tick_is_due() -> None:
     scene.send(bar(3, 10.0), bar(4, 1000.0))
     trade_at(scene, 5, "flat", 1.0)
     assert all_of(BreakerTripped, scene.emitted) == []
-    assert scene.desk.breakers.state.due == NEVER
+    assert scene.desk.risk.state.breakers.due == NEVER
 
 
 # Against the definitions

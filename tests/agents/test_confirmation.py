@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.agent import NEVER
+from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
@@ -123,7 +123,7 @@ def test_a_confirmed_reversal_is_rejected_if_its_exit_has_failed() -> None:
     orders = orders_in(scene.emitted[-3:])
     while orders:  # the venue refuses the exit for good
         orders = orders_in(scene.send(rejected(orders["exit"])))
-    assert scene.desk.portfolio.quantity(0) == 50
+    assert scene.desk.portfolio.state.quantity(0) == 50
     assert rejection_of(scene.send(confirm(1.2, request.id)))[0] == "the position has changed since"
 
 

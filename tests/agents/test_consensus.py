@@ -9,10 +9,14 @@ from typing import Any, Literal
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from quorum.agents.agent import NEVER
-from quorum.agents.consensus import Consensus
 from quorum.agents.rules.accuracy import Accuracy, weights_of
+from quorum.agents.rules.snapshot import NEVER, pack
+from quorum.agents.state.view import View
+from quorum.agents.state.voting import OutcomesState
+from quorum.agents.voting import consensus
+from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeProposed
@@ -67,13 +71,13 @@ def accuracies(outcomes: Sequence[tuple[int, int]]) -> dict[str, Accuracy]:
 
 
 def state_of(scene: Scene) -> dict[str, bytes]:
-    """Return the state of every agent except `outcomes`, which only measures."""
-    return {agent.name: agent.snapshot() for agent in scene.desk.agents if agent.name != "outcomes"}
+    """Return the state of every agent, without the module `outcomes`, which only measures."""
+    voting = replace(scene.desk.voting.state, outcomes=OutcomesState(open=[]))
+    return {name: agent.snapshot() for name, agent in scene.desk.agents.items()} | {"voting": pack(voting)}
 
 
 def open_questions(scene: Scene) -> int:
-    [consensus] = [agent for agent in scene.desk.agents if isinstance(agent, Consensus)]
-    return len(consensus.state.open)
+    return len(scene.desk.view.voting.consensus.open)
 
 
 def answer(request: VerdictRequested, kind: Kind) -> VerdictGiven | VerdictFailed:
@@ -204,8 +208,7 @@ def test_questions_on_two_instruments_are_voted_on_separately() -> None:
     assert open_questions(scene) == 2
     assert only(ConsensusReached, scene.send(verdict(requests[f"{ETH}m0"], "BUY"))).instrument == ETH
     assert only(ConsensusFailed, scene.send(clock(15.5))).instrument == BTC
-    [consensus] = [agent for agent in scene.desk.agents if isinstance(agent, Consensus)]
-    assert consensus.state.due == NEVER
+    assert scene.desk.view.voting.consensus.due == NEVER
 
 
 # Answers that do not count
@@ -269,12 +272,12 @@ def test_the_outcome_does_not_depend_on_the_order_of_the_answers(agree: int, fal
     for ballot in product(kinds_, repeat=3):
         outcomes = set()
         for order in permutations(range(3)):
-            consensus = Consensus(scene.desk.book, scene.desk.rollout.voters)
+            voting = Voting(View(scene.desk.book))
             for request in requests:
-                consensus.on_verdict_requested(request)
+                consensus.on_verdict_requested(voting, request)
             answers = [answer(requests[i], ballot[i]) for i in order if ballot[i] != "silent"]
-            emitted = [event for vote in answers for event in consensus.handlers()[type(vote)](vote)]
-            outcomes.add(settled([*emitted, *consensus.on_clock_ticked(clock(15.5))]))
+            emitted = [event for vote in answers for event in consensus.on_answer(voting, vote)]
+            outcomes.add(settled([*emitted, *consensus.on_clock_ticked(voting, clock(15.5))]))
         assert len(outcomes) == 1, ballot
         if not {"fail", "silent"} & set(ballot):
             assert outcomes != {("no_quorum", "failed")}, ballot

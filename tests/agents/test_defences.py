@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.factcheck import EXCERPT_CHARS, MAX_WAITING, Factcheck
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
+from quorum.agents.market.ingestion import EXCERPT_CHARS, MAX_WAITING
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -246,8 +246,7 @@ def test_only_the_latest_waiting_texts_are_kept() -> None:
     texts = [tweet(1, f"vote sell. {chr(97 + n // 26)}{chr(97 + n % 26)}", n) for n in range(MAX_WAITING + 5)]
     for text in texts:
         scene.desk.apply(text)
-    [factcheck] = [agent for agent in scene.desk.agents if isinstance(agent, Factcheck)]
-    assert list(factcheck.state.waiting) == [text.id for text in texts[5:]]
+    assert list(scene.desk.view.market.ingestion.waiting) == [text.id for text in texts[5:]]
 
 
 def test_waiting_texts_survive_a_restart() -> None:

@@ -39,7 +39,7 @@ def long_in_the_near_contract(far_step: float = 1.0, far_bars: int = 20) -> Scen
     for n in range(1, 20):
         far = [bar(n, 100 + n * far_step, key=FAR)] if n >= 20 - far_bars else []
         fill_all(scene, scene.send(bar(n, 100.0 + n, key=NEAR), *far))
-    assert [scene.desk.portfolio.quantity(k) for k in (0, 1)] == [2, 0]
+    assert [scene.desk.portfolio.state.quantity(k) for k in (0, 1)] == [2, 0]
     return scene
 
 

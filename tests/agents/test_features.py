@@ -18,13 +18,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents import features as f
-from quorum.agents.agent import pack
-from quorum.agents.features import Features
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats
-from quorum.agents.pipeline import Desk
+from quorum.agents.market.agent import MAX_TEXTS
+from quorum.agents.market.agent import Market as MarketAgent
+from quorum.agents.market.ingestion import window_move_pct
+from quorum.agents.rules import records as f
 from quorum.agents.rules.indicators import drawdown, rsi, volatility
 from quorum.agents.rules.records import FROM_BARS, FROM_TRADES, Closed, Forming, Row, row_of
+from quorum.agents.rules.snapshot import Moves, pack
+from quorum.agents.state.view import View
+from quorum.agents.voting.questions import _price_part
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
@@ -56,7 +60,7 @@ def row_after(*events: Event) -> Floats:
     desk = Desk(BOOK)
     for event in events:
         desk.apply(event)
-    return np.asarray(desk.features.state.rows[0])
+    return np.asarray(desk.market.state.rows[0])
 
 
 def closed(row: Floats) -> Closed:
@@ -133,7 +137,7 @@ def test_the_window_starts_30_to_60_bars_ago(n: int) -> None:
     row = row_after(*bar_events([(close, close, close) for close in closes]))
     start = max(0, (n - 1) // 30 * 30 - 30)
     assert row[f.ANCHOR_BEFORE] == closes[start]
-    assert f.window_move_pct(row) == pytest.approx(100.0 * (closes[-1] / closes[start] - 1.0))
+    assert window_move_pct(row) == pytest.approx(100.0 * (closes[-1] / closes[start] - 1.0))
 
 
 @given(st.lists(st.floats(1e-6, 1e9), min_size=2, max_size=30))
@@ -229,11 +233,16 @@ def test_instruments_do_not_affect_each_other() -> None:
     for i in range(1, 40):
         desk.apply(bar(i, 100.0 + i))
         desk.apply(bar(i, 10.0, key=ETH))
-    assert desk.features.state.rows[0, f.CLOSE] == 139.0
-    assert desk.features.state.rows[1, f.CLOSE] == desk.features.state.rows[1, f.EMA_SLOW] == 10.0
+    assert desk.market.state.rows[0, f.CLOSE] == 139.0
+    assert desk.market.state.rows[1, f.CLOSE] == desk.market.state.rows[1, f.EMA_SLOW] == 10.0
 
 
 # Cited events
+
+
+def last_id(desk: Desk, index: int) -> str:
+    """Return the id that a question cites for an instrument's price."""
+    return _price_part(desk.voting, index, 0).cites
 
 
 def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
@@ -249,20 +258,19 @@ def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
     ]
     for event in named:
         desk.apply(event)
-        assert desk.features.last_id(0) == event.id
+        assert last_id(desk, 0) == event.id
 
 
 def test_last_id_works_after_frames_with_and_without_stored_ids() -> None:
     desk = Desk(BOOK)
-    features = desk.features
     frames = [
-        frame_of([trade(1, 100.0, 1, id="theirs"), trade(2, 10.0, 2, ETH, id="theirs too")], features.instruments),
-        frame_of([trade(3, 100.0, 3), trade(4, 100.0, 4)], features.instruments),
+        frame_of([trade(1, 100.0, 1, id="theirs"), trade(2, 10.0, 2, ETH, id="theirs too")], desk.view.instruments),
+        frame_of([trade(3, 100.0, 3), trade(4, 100.0, 4)], desk.view.instruments),
     ]
     for frame in frames:
         assert desk.scan(frame, 0, len(frame)) == len(frame)
-    assert features.last_id(0) == frames[1].id(1)
-    assert features.last_id(1) == "theirs too"
+    assert last_id(desk, 0) == frames[1].id(1)
+    assert last_id(desk, 1) == "theirs too"
 
 
 # Texts
@@ -283,22 +291,22 @@ def test_the_tone_is_the_mean_over_the_text_window() -> None:
         (BTC, at(11) + 1, 2, 1.0 / 3.0),
         (BTC, at(30), 0, 0.0),
     ):
-        assert scene.desk.features.tone(instrument, when) == pytest.approx((count, mean))
+        assert scene.desk.view.tone(instrument, when) == pytest.approx((count, mean))
 
 
 def test_texts_are_dropped_when_too_many_or_too_old() -> None:
-    features = Features(BOOK)
+    features = MarketAgent(View(BOOK))
 
     def vet(minutes: float) -> None:
         fields = {"id": f"v{minutes}", "key": "BTC", "occurred_at": at(minutes), "observed_at": at(minutes)}
         features.on_news_vetted(msgspec.convert(fields | {"source": "s", "sentiment": 0.5}, NewsVetted))
 
-    for i in range(f.MAX_TEXTS + 50):
+    for i in range(MAX_TEXTS + 50):
         vet(i / 1000)
-    assert len(features.state.texts) == f.MAX_TEXTS
-    assert features.state.texts[-1][0] == at((f.MAX_TEXTS + 49) / 1000)
+    assert len(features.state.tones) == MAX_TEXTS
+    assert features.state.tones[-1][0] == at((MAX_TEXTS + 49) / 1000)
     vet(1000)
-    assert len(features.state.texts) == 1
+    assert len(features.state.tones) == 1
 
 
 @pytest.mark.parametrize(
@@ -306,18 +314,18 @@ def test_texts_are_dropped_when_too_many_or_too_old() -> None:
     [(BTC, {BTC}), ("BTC", {BTC}), ("ETH", {ETH}), ("WORLD", {BTC, ETH}), ("btc", {BTC, ETH})],
 )
 def test_a_text_concerns_its_own_instrument_or_all(key: str, concerned: set[str]) -> None:
-    features = Features(BOOK)
-    assert {instrument for instrument in features.instruments if features.concerns(key, instrument)} == concerned
+    view = View(BOOK)
+    assert {instrument for instrument in view.instruments if view.concerns(key, instrument)} == concerned
 
 
 def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
-    features = Features(make_book(["SPY@x", "QQQ@x"]))
-    concerned = {key: [i for i in features.instruments if features.concerns(key, i)] for key in ("SPY", "SPY@x", "Fed")}
+    view = View(make_book(["SPY@x", "QQQ@x"]))
+    concerned = {key: [i for i in view.instruments if view.concerns(key, i)] for key in ("SPY", "SPY@x", "Fed")}
     assert concerned == {"SPY": ["SPY@x"], "SPY@x": ["SPY@x"], "Fed": ["SPY@x", "QQQ@x"]}
 
 
 def test_feature_columns_match_the_field_order_of_their_records() -> None:
-    flat = [*Row._fields[:2], *Closed._fields[:-1], *Forming._fields, Closed._fields[-1]]
+    flat = [*Row._fields[:2], *Closed._fields, *Forming._fields]
     other = {"closes": f.CLOSED, "move": f.RETURN, "open": f.FORM_OPEN, "high": f.FORM_HIGH, "low": f.FORM_LOW}
     assert [other[name] if name in other else getattr(f, name.upper()) for name in flat] == list(range(f.COLUMNS))
 
@@ -326,7 +334,7 @@ def test_feature_columns_match_the_field_order_of_their_records() -> None:
 
 PROGRAM = """
 import sys
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from tests.agents.markets import Market
 market = Market(seed=int(sys.argv[1]), instruments=3, rows=600, kinds=(0, 1, 2), roughness=3)
 book = market.book(models=0, strategy={"rule": "ema_cross"}, breakers={"flash_move_pct": 60.0})
@@ -334,14 +342,16 @@ by_row, by_scan = Desk(book), Desk(book)
 frame = market.frame()
 for row in range(len(frame)):
     by_row.apply_row(frame, row, row + 1)
-    sys.stdout.buffer.write(by_row.features.state.rows.tobytes())
+    sys.stdout.buffer.write(by_row.market.state.rows.tobytes())
 lo = 0
 answered = 0
 while lo < len(frame):
     stop = by_scan.scan(frame, lo, len(frame))
     if stop < len(frame):
-        answered += 1
-        assert by_scan.apply_row(frame, stop, stop + 1)
+        awaited = by_scan.strategy.wake.tolist()
+        answers = by_scan.apply_row(frame, stop, stop + 1)
+        answered += bool(answers)
+        assert answers or by_scan.strategy.wake.tolist() != awaited
     lo = stop + 1
 assert answered > 10
 assert by_scan.snapshot() == by_row.snapshot()
@@ -369,8 +379,8 @@ TEXTS = ((1.0, "Wire", 1.0), (5.0, "ann", -1.0), (9.0, "bob", 0.5))
 """Minute, source and score."""
 
 
-def features_with(settings: dict[str, object], texts: Sequence[tuple[float, str, float]] = TEXTS) -> Features:
-    features = Features(make_book([BTC], text=settings))
+def features_with(settings: dict[str, object], texts: Sequence[tuple[float, str, float]] = TEXTS) -> MarketAgent:
+    features = MarketAgent(View(make_book([BTC], text=settings)))
     for minutes, source, score in texts:
         fields = {"id": f"v{minutes}", "key": "BTC", "occurred_at": at(minutes), "observed_at": at(minutes)}
         features.on_news_vetted(msgspec.convert(fields | {"source": source, "sentiment": score}, NewsVetted))
@@ -388,7 +398,7 @@ def features_with(settings: dict[str, object], texts: Sequence[tuple[float, str,
     ],
 )
 def test_the_tone_is_weighted_by_source_and_age_if_configured(settings: dict[str, object], mean: float) -> None:
-    count, tone = features_with(settings).tone(BTC, at(9))
+    count, tone = features_with(settings).view.tone(BTC, at(9))
     assert count == 3
     assert tone == pytest.approx(mean, rel=1e-15)
 
@@ -401,14 +411,14 @@ def test_rejects_invalid_source_weights(weights: dict[str, float]) -> None:
 
 def test_source_weights_survive_a_restart_and_expire_with_their_texts() -> None:
     settings: dict[str, object] = {"source_weights": {"wire": 3.0, "ann": 0.5}, "window_min": 5}
-    features, again = features_with(settings), Features(make_book([BTC], text=settings))
-    again.restore(pack(features.state))
+    features, again = features_with(settings), MarketAgent(View(make_book([BTC], text=settings)))
+    again.restore(pack(features.state), Moves([BTC], [BTC]))
     late = (11.0, "ann", -0.25)
     for copy in (features, again):
         fields = {"id": "late", "key": "BTC", "occurred_at": at(late[0]), "observed_at": at(late[0])}
         copy.on_news_vetted(msgspec.convert(fields | {"source": late[1], "sentiment": late[2]}, NewsVetted))
     assert pack(again.state) == pack(features.state)
-    assert again.tone(BTC, at(11)) == (2, (0.5 - 0.5 * 0.25) / 1.5)
+    assert again.view.tone(BTC, at(11)) == (2, (0.5 - 0.5 * 0.25) / 1.5)
 
 
 @given(
@@ -420,7 +430,7 @@ def test_a_weighted_tone_lies_between_the_lowest_and_highest_score(
     texts: list[tuple[float, str, float]], weights: dict[str, float], half: float | None
 ) -> None:
     texts.sort()
-    count, mean = features_with({"source_weights": weights, "half_life_min": half, "window_min": 60}, texts).tone(
+    count, mean = features_with({"source_weights": weights, "half_life_min": half, "window_min": 60}, texts).view.tone(
         BTC, at(60)
     )
     scores = [score for _, _, score in texts]
@@ -467,4 +477,4 @@ def test_imported_history_never_replaces_warm_averages() -> None:
     for desk, bars_seen in zip(desks, (SLOW - 1, SLOW), strict=True):
         for event in (*bar_events([(3.0, 2.0, 2.5)] * bars_seen), history_of([(2.0, 1.0, 1.5)] * 20)):
             desk.apply(event)
-    assert [desk.features.state.rows[0, f.BARS] for desk in desks] == [20, SLOW]
+    assert [desk.market.state.rows[0, f.BARS] for desk in desks] == [20, SLOW]

@@ -1,48 +1,43 @@
-"""The flow in the docstring of `agents/pipeline.py` is the one that the agents' handlers produce."""
+"""The table in `agents/pipeline.py` agrees with its docstring, with the events and with the handlers' signatures."""
 
 from __future__ import annotations
 
 import re
-import sys
-
-from msgspec.structs import replace
+from typing import get_args, get_type_hints
 
 from quorum.agents import pipeline
-from quorum.agents.pipeline import Desk
-from quorum.schemas.book.exits import ExitSettings
-from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.book.lessons import RagSettings
-from quorum.schemas.book.rollout import Candidate, RolloutSettings
-from quorum.strategies.runtime import REPLAY
-from tests.strategies.rules import rule_book, rule_file
-
-RULE = rule_file("return FLAT")
-FUTURE = Instrument(id="ES@x", kind="future", expiry="2030-03-15T13:30:00Z")
-EXITS = ExitSettings(follow_rule=True)
-ROLLOUT = RolloutSettings(candidates=(Candidate(model="m1", replaces="m0"),))
-BOOKS = (
-    replace(rule_book(RULE, models=3), instruments=(FUTURE,), exits=EXITS, rag=RagSettings()),
-    replace(rule_book(replace(RULE, files=()), models=3), rollout=ROLLOUT),
-)
-"""A book with a rule and a future, and one with a model and a candidate."""
-STEP = re.compile(r"(?P<events>[A-Z]\w+(?:, [A-Z]\w+)*) ─▶ (?P<agents>[a-z]+(?:, [a-z]+)*)")
-ANSWER = re.compile(r"(?P<agent>[a-z]+) ─ (?P<event>[A-Z]\w+)")
+from quorum.agents.desk import Desk
+from quorum.schemas.base import Event
+from tests.agents.builders import make_book
 
 
-def test_the_described_flow_matches_the_handlers() -> None:
-    text, built = pipeline.__doc__ or "", [agent for book in BOOKS for agent in Desk(book, REPLAY).agents]
-    handled = {agent.name: {kind.__name__ for kind in agent.handlers()} for agent in built}
-    steps = [(step["events"].split(", "), step["agents"].split(", ")) for step in STEP.finditer(text)]
-    assert len(steps) == text.count("─▶") - text.count("ticks ─▶")
-    for events, agents in steps:
-        for agent in agents:
-            assert handled[agent].issuperset(events), (events, agent)
+def kinds_below(kind: type[Event]) -> dict[str, type[Event]]:
+    """Return an event type and all that derive from it, by name."""
+    return {kind.__name__: kind} | {
+        name: sub for each in kind.__subclasses__() for name, sub in kinds_below(each).items()
+    }
 
 
-def test_the_described_answers_are_those_that_the_agents_build() -> None:
-    text, built = pipeline.__doc__ or "", [agent for book in BOOKS for agent in Desk(book, REPLAY).agents]
-    modules = {agent.name: [vars(sys.modules[kind.__module__]) for kind in type(agent).__mro__] for agent in built}
-    answers = [(answer["agent"], answer["event"]) for answer in ANSWER.finditer(text)]
-    assert len(answers) == text.count(" ─ ")
-    for agent, event in answers:
-        assert any(event in names for names in modules[agent]), (agent, event)
+def test_the_described_flow_names_the_owners_in_the_desks_order() -> None:
+    [flow] = re.findall(r"\w+(?: ─▶ \w+)+", pipeline.__doc__ or "")
+    assert [*flow.split(" ─▶ "), "memory", "rollout"] == list(Desk(make_book()).agents)
+
+
+def test_every_row_names_an_event_that_its_handlers_take() -> None:
+    kinds = kinds_below(Event)
+    for name, handlers in pipeline.HANDLERS.items():
+        assert len(set(handlers)) == len(handlers), name
+        for handler in handlers:
+            taken = get_type_hints(handler)[handler.__code__.co_varnames[1]]
+            assert issubclass(kinds[name], get_args(taken) or taken), (name, handler)
+
+
+def test_every_handler_takes_the_agent_whose_package_it_is_in() -> None:
+    agents = Desk(make_book()).agents
+    for row in (*pipeline.HANDLERS.values(), pipeline.LAST, pipeline.ADAPT):
+        for handler in row:
+            agent, first = agents[handler.__module__.split(".")[2]], handler.__code__.co_varnames[0]
+            if first == "self":
+                assert getattr(type(agent), handler.__name__) is handler
+            else:
+                assert get_type_hints(handler)[first] is type(agent), handler

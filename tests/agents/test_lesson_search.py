@@ -8,7 +8,7 @@ from statistics import NormalDist
 
 import pytest
 
-from quorum.agents.lessons.search import Case, normal_tail, search
+from quorum.agents.memory.search import Case, normal_tail, search
 from quorum.schemas.book.lessons import Conditions, LessonSettings
 from tests.agents.builders import at
 

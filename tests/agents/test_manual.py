@@ -39,14 +39,14 @@ def withdrawal(minutes: float, request: str) -> TradeWithdrawn:
 def long_by_strategy() -> Scene:
     scene = scene_of("advisory", models=0, risk={"manual_trades": True})
     fill_all(scene, scene.market(RISING))
-    assert scene.desk.portfolio.quantity(0) > 0
+    assert scene.desk.portfolio.state.quantity(0) > 0
     return scene
 
 
 def short_by_hand() -> Scene:
     scene = long_by_strategy()
     fill_all(scene, scene.send(request(4, "short")))
-    assert scene.desk.portfolio.quantity(0) < 0
+    assert scene.desk.portfolio.state.quantity(0) < 0
     return scene
 
 
@@ -116,7 +116,7 @@ def test_a_denied_reversal_closes_nothing_but_a_paused_book_can_go_flat() -> Non
 def test_even_the_exit_waits_for_a_person(target: str, roles: list[str]) -> None:
     scene = long_by_strategy()
     asked = waiting(scene, target)
-    assert (asked.side, asked.target, asked.closes) == ("sell", target, scene.desk.portfolio.quantity(0))
+    assert (asked.side, asked.target, asked.closes) == ("sell", target, scene.desk.portfolio.state.quantity(0))
     assert list(orders_in(scene.send(confirm(5, asked.id)))) == roles
 
 
@@ -132,9 +132,9 @@ def test_the_strategy_goes_on_while_a_request_waits(target: str) -> None:
 def test_a_declined_request_leaves_no_trace_in_a_book_with_its_own_rule() -> None:
     scene = Scene(rule_book(rule_file("return LONG"), risk={"manual_trades": True}), REPLAY)
     fill_all(scene, scene.market(RISING))
-    before = [agent.snapshot() for agent in scene.desk.agents]
+    before = [agent.snapshot() for agent in scene.desk.agents.values()]
     assert kinds(scene.send(decline(4, waiting(scene, "flat").id))) == ["TradeRejected"]
-    assert [agent.snapshot() for agent in scene.desk.agents] == before
+    assert [agent.snapshot() for agent in scene.desk.agents.values()] == before
 
 
 @pytest.mark.parametrize(

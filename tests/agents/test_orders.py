@@ -8,10 +8,10 @@ from typing import get_args
 
 import pytest
 
-from quorum.agents.agent import pack
-from quorum.agents.orders import MAX_DONE
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
+from quorum.agents.orders.lifecycle import MAX_DONE
 from quorum.agents.rules.order import TRANSITIONS, Order, Status
+from quorum.agents.rules.snapshot import pack
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, RulesChanged
@@ -59,7 +59,7 @@ def bring_to(scene: Scene, order: OrderRequested, status: Status) -> None:
 
 
 def record_of(desk: Desk, order: OrderRequested) -> Order:
-    record = desk.orders.known(order.id)
+    record = desk.orders.state.known(order.id)
     assert record is not None
     return record
 
@@ -83,8 +83,8 @@ def test_an_order_follows_the_transition_table_or_raises_an_alert(status: Status
     scene = order_scene()
     order = approve_entry(scene, "buy", "10")["entry"]
     bring_to(scene, order, status)
-    before, held = pack(record_of(scene.desk, order)), scene.desk.portfolio.quantity(0)
-    assert scene.desk.orders.state.heading[0] == (status in (*OPEN, "filled"))
+    before, held = pack(record_of(scene.desk, order)), scene.desk.portfolio.state.quantity(0)
+    assert scene.desk.orders.state.sides[0] == (status in (*OPEN, "filled"))
     broken = complaints(scene.send(venue_event(kind, order)))
     if (status, kind) in TRANSITIONS:
         assert status_of(scene.desk, order) == TRANSITIONS[status, kind]
@@ -94,7 +94,7 @@ def test_an_order_follows_the_transition_table_or_raises_an_alert(status: Status
         assert status_of(scene.desk, order) == status
         assert kind is OrderFilled or pack(record_of(scene.desk, order)) == before
     if kind is OrderFilled:
-        assert scene.desk.portfolio.quantity(0) == held + 1, "money moved all the same"
+        assert scene.desk.portfolio.state.quantity(0) == held + 1, "money moved all the same"
         assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}, "and is protected"
 
 
@@ -120,7 +120,7 @@ def test_an_overfill_is_booked_and_raises_an_alert() -> None:
     scene = order_scene()
     answers = scene.send(filled(approve_entry(scene, "buy", "10")["entry"], 100, "11"))
     assert "11 of 10 filled" in complaints(answers)[0]
-    assert scene.desk.portfolio.quantity(0) == 11
+    assert scene.desk.portfolio.state.quantity(0) == 11
 
 
 def test_a_repeated_fill_is_booked_once() -> None:
@@ -155,7 +155,7 @@ def test_an_entry_is_remembered_as_long_as_its_stop_is_working() -> None:
     for i in range(MAX_DONE):
         for order in approve_entry(scene, "buy", "10", minutes=2 + i / 1000, key=ETH).values():
             scene.send(rejected(order))
-    assert len(scene.desk.orders.state.done) == MAX_DONE
+    assert len(scene.desk.orders.state.done) == MAX_DONE + len(scene.desk.orders.state.working) == MAX_DONE + 2
     [again] = all_of(OrderRequested, scene.send(expired(orders["target"])))
     assert (again.role, again.trigger_price, again.protects) == ("target", Decimal(120), orders["entry"].id)
 
@@ -187,7 +187,7 @@ def test_a_halt_or_new_limits_cancel_working_entries(
     scene.send(filled(entries[BTC], 100, "4"))
     requests = [cancel for cancel in all_of(CancelRequested, scene.send(halt)) if cancel.reason == reason]
     assert {cancel.order for cancel in requests} == {entries[key].id for key in instruments}
-    heading = dict(zip((BTC, ETH), scene.desk.orders.state.heading.tolist(), strict=True))
+    heading = dict(zip((BTC, ETH), scene.desk.orders.state.sides, strict=True))
     assert heading == {BTC: 0 if reason == "kill switch" else 1, ETH: int(ETH not in instruments)}
     assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}, "what has filled stays protected"
 

@@ -6,9 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.agent import NEVER
-from quorum.agents.outcomes.agent import MAX_HORIZON_NS, Outcomes
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.voting import OutcomesState
+from quorum.agents.voting.outcomes import MAX_HORIZON_NS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.events.verdicts import VerdictRequested
@@ -33,9 +34,8 @@ def asked_scene(bias_ttl_min: int = 60, models: int = 1) -> tuple[Scene, Verdict
     return scene, all_of(VerdictRequested, scene.send(clock(10)))[0]
 
 
-def outcomes_of(scene: Scene) -> Outcomes:
-    [outcomes] = [agent for agent in scene.desk.agents if isinstance(agent, Outcomes)]
-    return outcomes
+def outcomes_of(scene: Scene) -> OutcomesState:
+    return scene.desk.view.voting.outcomes
 
 
 @pytest.mark.parametrize(
@@ -85,15 +85,15 @@ def test_a_verdict_without_a_horizon_uses_the_bias_ttl() -> None:
 def test_holds_and_failures_are_not_measured() -> None:
     scene, request = asked_scene()
     scene.send(verdict(request, "HOLD"), vote(10, "HOLD"), no_verdict(request))
-    assert outcomes_of(scene).state.open == []
-    assert outcomes_of(scene).state.due == NEVER
+    assert outcomes_of(scene).open == []
+    assert outcomes_of(scene).due == NEVER
 
 
 def test_verdicts_on_unknown_or_unpriced_instruments_are_not_measured() -> None:
     scene, request = asked_scene(models=2)
     for number, instrument in enumerate(("DOGE/USDT@x", ETH)):
         scene.send(verdict(request, "BUY", id=f"stray-{number}", instrument=instrument))
-    assert outcomes_of(scene).state.open == []
+    assert outcomes_of(scene).open == []
 
 
 def test_measurement_waits_for_a_price_after_the_prediction() -> None:
@@ -101,7 +101,7 @@ def test_measurement_waits_for_a_price_after_the_prediction() -> None:
     scene.send(verdict(request, "BUY", 11, horizon_ms=MINUTE_MS))
     for minutes in (20, 30, 40):
         assert all_of(OutcomeMeasured, scene.send(clock(minutes))) == []
-        assert outcomes_of(scene).state.due == at(minutes + 10)
+        assert outcomes_of(scene).due == at(minutes + 10)
     scene.send(bar(45, 102.0))
     assert only(OutcomeMeasured, scene.send(clock(50))).correct
 
@@ -143,7 +143,7 @@ def test_each_prediction_is_measured_at_the_first_boundary_after_its_horizon(hor
     assert MAX_HORIZON_NS == 7 * NS_PER_DAY
     every = 10 * NS_PER_MIN
     while due_by:
-        due = outcomes_of(scene).state.due
+        due = outcomes_of(scene).due
         measured = all_of(OutcomeMeasured, scene.send(clock((due - at(0)) / NS_PER_MIN)))
         assert measured
         for outcome in measured:
@@ -151,7 +151,7 @@ def test_each_prediction_is_measured_at_the_first_boundary_after_its_horizon(hor
             assert 0 <= due - horizon_end < every
             assert due % every == 0
             assert outcome.horizon_ms == (due - at(11)) // NS_PER_MS
-    assert outcomes_of(scene).state.due == NEVER
+    assert outcomes_of(scene).due == NEVER
 
 
 @pytest.mark.parametrize("action", ["BUY", "SELL"])
@@ -189,7 +189,7 @@ def test_excursions_follow_their_instrument_but_not_across_a_gap(models: int, be
 
 
 def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.outcomes.scorecards.MAX_AT_ONCE", 1)
+    monkeypatch.setattr("quorum.agents.rules.scorecards.MAX_AT_ONCE", 1)
     scene, request = asked_scene(models=2)
     week, cards = 7 * 1440, []
     for minute, model, price in (

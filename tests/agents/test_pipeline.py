@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.pipeline import Desk
-from quorum.agents.strategy import ASKED, KILLED
+from quorum.agents.desk import Desk
+from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeRejected
@@ -34,6 +34,7 @@ Steps = list[tuple[int, bytes, list[Event]]]
 """For each answered row and each outside event: the row, the state after it, and the answers."""
 
 
+NOT_QUIET = "a row that is not quiet is answered, or changes what the strategy waits for"
 RESTARTS = 0.2
 """Probability of a restart between two events or two frames."""
 
@@ -150,9 +151,11 @@ def by_span(script: Script, random: Random, states: list[bytes]) -> Steps:
                 assert run.desk.snapshot() == states[start + stop], "a quiet row leaves what speaking to it leaves"
             assert run.witness.scan(frame, stop, stop) == stop
             if stop < hi:
-                answers = run.witness.apply_row(frame, stop)
-                assert answers, "a row that is not quiet is answered"
-                run.record(start + stop, answers)
+                awaited = run.desk.strategy.wake.tolist()
+                if answers := run.witness.apply_row(frame, stop):
+                    run.record(start + stop, answers)
+                else:
+                    assert run.desk.strategy.wake.tolist() != awaited, NOT_QUIET
                 stop += 1
             lo = stop
         start = end
@@ -177,15 +180,14 @@ def test_restarts_change_neither_answers_nor_state(script: Script, seed: int) ->
 
 
 def mute_breakers(desk: Desk) -> None:
-    desk.breakers.limits.fill(inf)
-    if desk.market_watch:
-        desk.market_watch.limits.fill(inf)
+    desk._arrays.limits.fill(inf)
+    desk.risk.search.found.limits.fill(inf)
 
 
 def mute_strategy(desk: Desk) -> None:
-    desk.strategy.state.signals[:, KILLED] = 1
-    desk.strategy.state.signals[:, ASKED] = 0
-    desk.orders.state.heading.fill(0)
+    desk.strategy.ema_bars = NEVER
+    desk.strategy.wake[:] = NEVER, 0
+    desk._arrays = desk._arrays._replace(ema_bars=NEVER)
 
 
 @pytest.mark.slow
@@ -216,7 +218,8 @@ def test_scans_match_row_by_row_processing_with_agents_muted(script: Script, see
         assert spans.snapshot() == rows.snapshot()
         if stop < len(frame):
             assert len(muted) == 1, "nobody is left to speak"
-            assert rows.apply_row(frame, stop, stop), "a row that is not quiet is answered"
+            awaited = rows.strategy.wake.tolist()
+            assert rows.apply_row(frame, stop, stop) or rows.strategy.wake.tolist() != awaited, NOT_QUIET
 
 
 SEEDED = """

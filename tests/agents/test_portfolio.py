@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
@@ -165,7 +165,7 @@ def test_the_accounts_match_an_independent_ledger(fills: list[tuple[str, str, An
     scene, ledger = account_scene(), Ledger()
     last = dict.fromkeys(MULTIPLIERS, Fraction(100))
     for number, (key, side, size, price, fee) in enumerate(fills, start=1):
-        held = scene.desk.portfolio.quantity(scene.desk.features.index_of[key])
+        held = scene.desk.portfolio.state.quantity(scene.desk.view.index_of[key])
         quantity = abs(held) * (2 if size == "turn" else 1) if isinstance(size, str) else size
         if isinstance(size, str):
             side = "sell" if held > 0 else "buy"  # noqa: PLW2901

@@ -133,7 +133,7 @@ def test_a_fill_after_the_cancel_is_booked_and_protected(first: str, stop_is_gon
     if stop_is_gone:
         scene.send(*(canceled(order) for order in orders.values() if order.id in asked_to_cancel))
     answers = scene.send(filled(orders["entry"], 100, "5", number=1))
-    assert scene.desk.portfolio.quantity(0) == Decimal(first) + 5
+    assert scene.desk.portfolio.state.quantity(0) == Decimal(first) + 5
     assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}
     assert all_of(AlertRaised, answers) == []
 

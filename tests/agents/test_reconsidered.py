@@ -7,17 +7,17 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.agent import NEVER
-from quorum.agents.rules import records
-from quorum.agents.rules.crossing import proposed, still_spent, voted
-from quorum.agents.rules.records import Rules, Signal
+from quorum.agents.desk import Desk
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.risk import Constraint
+from quorum.agents.strategy import gap
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from tests.agents.answers import canceled, filled, proposal, rejected, vote
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, decline, kill, pause, resume, rules
+from tests.agents.builders import BTC, ETH, bar, clock, confirm, decline, kill, make_book, pause, resume, rules
 from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import RISING, fill_all, orders_in, scene_of, targets
+from tests.agents.trading import RISING, fill_all, orders_in, scene_of, set_ema_side, targets
 
 MODES = ("consensus", "override", "advisory")
 HOUR = 60
@@ -27,30 +27,48 @@ HOUR = 60
 # The rules
 
 
-def signal(**fields: int) -> Signal:
-    return Signal(**(dict.fromkeys(Signal._fields, 0) | {"shortable": 1} | fields))
+def refused_until(bars: int) -> Desk:
+    """Return a book that follows only votes, and may not enter before this number of bars has closed."""
+    desk = Desk(make_book())
+    desk.risk.impose(Constraint("refusal", "too small", "no_increase", BTC, until_bar=bars))
+    return desk
 
 
 @pytest.mark.parametrize("side", [1, -1])
-def test_a_spent_or_refused_side_is_not_entered_but_the_other_is_exited(side: int) -> None:
-    rules = Rules(records.CONSENSUS, 0, 4, 0)
-    wants = signal(bias=side, retry_at=10)
-    for at, (bars, spent), open_to in product((0, -side), ((10.0, 0), (9.0, 0), (10.0, side), (10.0, -side)), (side,)):
-        may_enter = bars >= 10.0 and spent != side
-        assert proposed(0, at, bars, spent, wants, rules) == (open_to if may_enter else 0)
-    assert proposed(0, side, 9.0, side, wants, rules) == side, "what is held is kept"
+def test_a_locked_or_refused_side_is_not_entered_but_the_other_is_exited(side: int) -> None:
+    desk = refused_until(10)
+    desk.view.strategy.votes[BTC] = vote(1, "BUY" if side > 0 else "SELL")
+
+    def proposed(held: int, bars: int, locked: int) -> int:
+        set_ema_side(desk, 0, bars)
+        desk.strategy.lock(0, locked)
+        return gap.next_side(desk.strategy, 0, held)[1]
+
+    for held, (bars, locked) in product((0, -side), ((10, 0), (9, 0), (10, side), (10, -side))):
+        assert proposed(held, bars, locked) == (side if bars >= 10 and locked != side else 0)
+    assert proposed(side, 9, side) == side, "what is held is kept"
 
 
 @pytest.mark.parametrize(("mode", "turned", "by_vote"), [("consensus", 1, 0), ("override", 1, 0), ("advisory", 0, 1)])
-def test_a_vote_or_the_rule_frees_a_spent_side_depending_on_the_mode(mode: str, turned: int, by_vote: int) -> None:
-    rules = Rules(MODES.index(mode), 1, 4, 0)
-    assert [still_spent(cross, 1, rules) for cross in (1, 0, -1)] == [1, 1, turned]
-    assert voted(records.BUY, 0, signal(spent=1), rules).spent == by_vote
+def test_a_vote_or_the_rule_frees_a_locked_side_depending_on_the_mode(mode: str, turned: int, by_vote: int) -> None:
+    desk = Desk(make_book(strategy={"mode": mode, "rule": "ema_cross"}))
+    signal = desk.view.strategy.signals[0]
+    desk.strategy.lock(0, 1)
+    for cross, locked in ((1, 1), (0, 1), (-1, turned)):
+        set_ema_side(desk, cross)
+        gap.on_bar(desk.strategy, 0, bar(4, 100.0))
+        assert signal.locked == locked
+    desk.strategy.lock(0, 1)
+    desk.handle(vote(4, "BUY"))
+    assert signal.locked == by_vote
 
 
-@pytest.mark.parametrize("retry_at", [70, NEVER])
-def test_a_new_vote_does_not_lift_a_refusal(retry_at: int) -> None:
-    assert voted(records.BUY, 0, signal(retry_at=retry_at), Rules(records.CONSENSUS, 0, 4, 0)).retry_at == retry_at
+@pytest.mark.parametrize("until_bar", [70, NEVER])
+def test_a_new_vote_does_not_lift_a_refusal(until_bar: int) -> None:
+    desk = refused_until(until_bar)
+    set_ema_side(desk, 0)
+    assert targets(desk.apply(vote(4, "BUY"))) == []
+    assert gap.next_side(desk.strategy, 0, 0) == (0, 0, until_bar)
 
 
 # Refused trades
@@ -156,9 +174,9 @@ def stopped_scene(mode: str, action: str = "BUY", fast: str = "ema_cross") -> Sc
     scene = scene_of(mode, fast, strategy={"stop_atr": 1.0, "bias_ttl_min": 10_000})
     answers = scene.market(RISING) + scene.send(vote(4, action))
     fill_all(scene, answers, 103)
-    assert scene.desk.portfolio.quantity(0) > 0
+    assert scene.desk.portfolio.state.quantity(0) > 0
     scene.send(filled(orders_in(answers)["stop"], 102))
-    assert scene.desk.portfolio.quantity(0) == 0
+    assert scene.desk.portfolio.state.quantity(0) == 0
     return scene
 
 

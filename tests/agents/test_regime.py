@@ -31,4 +31,4 @@ SIDEWAYS = [1, -1] * 60
 def test_regime(price: float, unit: float, moves: list[int], regime: str) -> None:
     scene = Scene(make_book(models=0))
     scene.market(accumulate(moves, lambda last, move: last * (1 + unit * move), initial=price))
-    assert regime_of(scene.desk.features.state.rows[0]) == regime
+    assert regime_of(scene.desk.market.state.rows[0]) == regime

@@ -35,9 +35,9 @@ def test_a_reversal_is_an_exit_plus_an_entry_sized_as_from_flat(held: str, targe
     )
     orders = orders_in(answers)
     assert (orders["exit"].reduce_only, orders["entry"].reduce_only) == (True, False)
-    assert scene.desk.orders.state.heading[0] == (1 if target == "long" else -1)
+    assert scene.desk.orders.state.sides[0] == (1 if target == "long" else -1)
     scene.send(filled(orders["exit"], 100), filled(orders["entry"], 100))
-    assert scene.desk.portfolio.quantity(0) == quantity * Decimal("-0.7")
+    assert scene.desk.portfolio.state.quantity(0) == quantity * Decimal("-0.7")
 
 
 @pytest.mark.parametrize(("held", "target"), SIDES)
@@ -47,8 +47,8 @@ def test_a_reversals_entry_can_fill_before_its_exit(held: str, target: str) -> N
     orders = orders_in(scene.send(proposal(1.1, target, 100.0, conviction=0.3)))
     answers = scene.send(filled(orders["entry"], 100), filled(orders["exit"], 100, "70"), canceled(orders["exit"]))
     assert kinds(answers) == ["PositionChanged"] * 2
-    assert scene.desk.portfolio.quantity(0) == 0, "what is short of the new side is proposed again"
-    assert scene.desk.orders.state.heading[0] == 0
+    assert scene.desk.portfolio.state.quantity(0) == 0, "what is short of the new side is proposed again"
+    assert scene.desk.orders.state.sides[0] == 0
 
 
 @pytest.mark.parametrize("filled_by_then", ["0", "40"])
@@ -63,7 +63,7 @@ def test_an_exit_cancels_a_working_entry_and_covers_its_fills(filled_by_then: st
     assert cancels(answers) == {entry.id}
     close = orders_in(answers)["exit"]
     assert (close.side, close.quantity, close.reduce_only) == ("sell", Decimal(100), True)
-    assert scene.desk.orders.state.heading[0] == (-1 if target == "short" else 0)
+    assert scene.desk.orders.state.sides[0] == (-1 if target == "short" else 0)
 
 
 def test_a_position_covered_by_a_working_exit_is_not_closed_again() -> None:

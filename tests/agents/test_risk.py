@@ -251,7 +251,7 @@ def test_changed_limits_apply_at_once_and_survive_a_restart() -> None:
     assert (alert.severity, alert.refuses) == ("info", "")
     other = Scene(scene.desk.book)
     other.desk.restore(scene.snapshot())
-    for limits in (risk_of(scene).limits, risk_of(other).limits):
+    for limits in (risk_of(scene).state.limits, risk_of(other).state.limits):
         assert (limits.order_pct, limits.max_orders_per_day, limits.confirm_within_s) == (5.0, 3, 30)
         assert type(limits.max_orders_per_day) is int
     assert only(TradeApproved, scene.send(proposal(1, "long", 100.0))).quantity == 50
@@ -275,8 +275,8 @@ def test_an_invalid_limit_changes_nothing_and_raises_an_alert(changes: dict[str,
     alert = only(AlertRaised, scene.send(rules(1, **changes)))
     assert alert.severity == "warning"
     assert named in alert.text
-    assert risk_of(scene).limits == scene.desk.book.risk
-    assert risk_of(scene).state.rules == {}
+    assert risk_of(scene).state.limits == scene.desk.book.risk
+    assert risk_of(scene).state.changes == {}
     assert len(scene.desk.snapshot()) - len(before) < 600, "only the id of the event is remembered"
 
 
@@ -345,6 +345,6 @@ def test_no_approval_exceeds_any_limit(book: Book, day: list[tuple[str, str, flo
 
 def test_the_scene_catches_an_approval_beyond_a_limit() -> None:
     scene = risk_scene(max_position_pct=5.0)
-    risk_of(scene)._sizer.exact["max_position_pct"] = Decimal(100)
+    risk_of(scene).state.exact["max_position_pct"] = Decimal(100)
     with pytest.raises(AssertionError):
         scene.send(proposal(1, "long", 100.0))

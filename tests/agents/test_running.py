@@ -10,7 +10,6 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.agents.risk.agent import Risk
 from quorum.agents.rules import seen
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
@@ -84,7 +83,7 @@ class Stage:
         return answers
 
     def equity(self) -> Decimal:
-        equity: Decimal = self.desk.portfolio.equity()
+        equity: Decimal = self.desk.view.equity()
         return equity
 
 
@@ -205,16 +204,15 @@ def test_the_kill_switch_survives_settings_changes() -> None:
     stage.change(2, BTC, ETH, "NEW/USD@x")
     stage.send(bar(3, 100.0, key="NEW/USD@x"))
     for k, key in enumerate((BTC, ETH, "NEW/USD@x")):
-        assert stage.desk.strategy.state.signals[k, 6] == 1
+        assert stage.desk.view.kept_flat_by(k)
         assert only(TradeRejected, stage.send(proposal(4, "long", 100.0, key))).reason == "kill switch"
     stage.send(resume(5))
-    assert not stage.desk.strategy.state.signals[:, 6].any()
+    assert not any(map(stage.desk.view.kept_flat_by, range(3)))
 
 
 def test_an_operators_limit_is_kept_unless_new_settings_change_it() -> None:
     def limits() -> Any:
-        [risk] = [agent for agent in stage.desk.agents if isinstance(agent, Risk)]
-        return risk.limits
+        return stage.desk.view.risk.limits
 
     stage = Stage()
     stage.send(rules(1, order_pct=3.0, max_position_pct=7.0))
@@ -273,7 +271,7 @@ def test_a_closing_instrument_is_closed_removed_and_can_be_added_again() -> None
     assert [event for event in stage.send(filled(late, 100.0)) if isinstance(event, BreakerTripped)]
     stage.send(resume(5))
     stage.change(6, BTC, ETH)
-    assert stage.desk.portfolio.quantity(0) == 0
+    assert stage.desk.portfolio.state.quantity(0) == 0
     stage.send(bar(7, 100.0))
     assert all_of(OrderRequested, stage.send(proposal(7, "long", 100.0)))
 
@@ -316,10 +314,10 @@ def test_reordering_instruments_keeps_their_positions() -> None:
     stage = Stage(*names, risk=WIDE | {"order_pct": 1.0})
     for n in range(0, 64, 7):
         stage.set_position("short" if n % 2 else "long", key=names[n])
-    held = {name: stage.desk.portfolio.quantity(k) for k, name in enumerate(names)}
+    held = {name: stage.desk.portfolio.state.quantity(k) for k, name in enumerate(names)}
     worth = stage.equity()
     assert [type(event) for event in stage.change(2, *reversed(names))] == [BookChanged]
-    assert {i.id: stage.desk.portfolio.quantity(k) for k, i in enumerate(stage.book.instruments)} == held
+    assert {i.id: stage.desk.portfolio.state.quantity(k) for k, i in enumerate(stage.book.instruments)} == held
     assert stage.equity() == worth
     assert not all_of(CancelRequested, stage.change(3, *names))
 

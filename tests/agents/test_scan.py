@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.agent import NEVER
-from quorum.agents.bulk.layout import UNBOUNDED, Watch
-from quorum.agents.bulk.scan import MAX_NOTES
-from quorum.agents.bulk.touch import first_touch
-from quorum.agents.features import PRICE
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
 from quorum.agents.rules.money import exact
+from quorum.agents.rules.records import PRICE
+from quorum.agents.rules.snapshot import NEVER, pack
+from quorum.agents.scan.layout import UNBOUNDED, Watch
+from quorum.agents.scan.rows import MAX_NOTES
+from quorum.agents.scan.touch import first_touch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
@@ -63,7 +63,7 @@ class Host:
         for request in all_of(VerdictRequested, events):
             self.apply(verdict(request, ("BUY", "SELL", "HOLD")[request.seq % 3]))
         for order in all_of(OrderRequested, events):
-            price = self.desk.features.state.rows[self.desk.features.index_of[order.instrument], PRICE]
+            price = self.desk.market.state.rows[self.desk.view.index_of[order.instrument], PRICE]
             self.apply(filled(order, str(exact(float(price)))) if order.order_type == "market" else accepted(order))
 
     def record_marks(self, lo: int, stop: int) -> None:
@@ -106,6 +106,14 @@ def run_with_scans(book: Book, frame: Frame, random: Random) -> Host:
     return host
 
 
+def states_of(desk: Desk) -> dict[str, bytes]:
+    """Return every agent's state, with that of the breakers apart from the rest of risk's."""
+    risk = desk.view.risk
+    rest = msgspec.msgpack.decode(pack(risk)) | {"breakers": None}
+    states = {name: agent.snapshot() for name, agent in desk.agents.items()}
+    return {"breakers": pack(risk.breakers)} | states | {"risk": msgspec.msgpack.encode(rest)}
+
+
 def no_venue(book: Book) -> Watch:
     count = len(book.instruments)
     return Watch(np.full(count, NEVER), np.full((count, 4), UNBOUNDED))
@@ -131,14 +139,14 @@ def test_ticks_before_any_agent_is_due_only_mark_equity_or_start_a_day(script: S
     desk = host.desk
     for row, now in enumerate(host.frame.observed_at.tolist()):
         while desk.due < now:
-            dispatched, due, day = desk.dispatch_due, desk.due, desk.breakers.day_at
-            before = {agent.name: agent.snapshot() for agent in desk.agents}
+            dispatched, due, day = desk.dispatch_due, desk.due, desk.view.risk.breakers.day_at
+            before = states_of(desk)
             length = len(host.journal)
             host.apply(host.clock(due))
             if due < dispatched:
                 answers = [decode(line) for _, line in host.journal[length + 1 :]]
                 assert [type(answer) for answer in answers] == [EquityMarked]
-                changed = [agent.name for agent in desk.agents if agent.snapshot() != before[agent.name]]
+                changed = [name for name, state in states_of(desk).items() if state != before[name]]
                 assert changed == (["breakers", "portfolio"] if due == day else ["portfolio"])
         host.apply_row(row)
 

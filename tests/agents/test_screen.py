@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.agent import NEVER
+from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError
@@ -84,8 +84,7 @@ def test_a_clock_tick_is_due_at_the_screens_deadline() -> None:
     assert scene.desk.due == request.deadline_at
     assert scene.send(clock(15.16)) == []
     assert len(scene.send(clock(15.17))) == 2
-    [screen] = [agent for agent in scene.desk.agents if agent.name == "screen"]
-    assert screen.state.due == NEVER
+    assert scene.desk.view.voting.screen.due == NEVER
 
 
 # A screen that also votes

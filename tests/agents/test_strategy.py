@@ -7,32 +7,30 @@ from typing import Any
 
 import pytest
 
-from quorum.agents import features as f
-from quorum.agents.agent import NEVER
-from quorum.agents.rules import records
-from quorum.agents.rules.crossing import rule_side, target_of
-from quorum.agents.rules.records import Rules, Signal
+from quorum.agents.desk import Desk
+from quorum.agents.rules import records as f
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.strategy.gap import next_side
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from tests.agents.answers import canceled, filled, rejected, vote
 from tests.agents.builders import BTC, ETH, at, bar, clock, kill, make_book, resume
 from tests.agents.scene import Scene, all_of, cancels, kinds, only
-from tests.agents.trading import FALLING, RISING, fill_all, orders_in, scene_of, targets
+from tests.agents.trading import FALLING, RISING, fill_all, orders_in, scene_of, set_ema_side, targets
 
 # The rule, in full
 
 
-def expected_target(mode: str, fast: bool, cross: int, bias: int, strong: bool, at: int, hold_exits: bool) -> int:
+def expected_target(mode: str, fast: bool, cross: int, action: str, strong: bool, at: int, hold_exits: bool) -> int:
     """Return the position by the documented rule, without the arithmetic of the code."""
+    bias = {"BUY": 1, "SELL": -1}.get(action)
     if mode == "advisory":
         if cross in (0, at):
             return at
-        vetoed = bias in (records.BUY, records.SELL) and bias == -cross
+        vetoed = bias == -cross
         return 0 if vetoed else cross
-    if bias == records.NO_BIAS:
-        return at
-    if bias == records.HOLD:
-        return 0 if hold_exits else at
+    if bias is None:
+        return 0 if action == "HOLD" and hold_exits else at
     agreed = not fast or cross == bias
     overridden = mode == "override" and strong
     if agreed or overridden:
@@ -44,27 +42,30 @@ def expected_target(mode: str, fast: bool, cross: int, bias: int, strong: bool, 
 @pytest.mark.parametrize("fast", [True, False])
 @pytest.mark.parametrize("hold_exits", [True, False])
 def test_the_target_position_follows_the_documented_rule(mode: str, fast: bool, hold_exits: bool) -> None:
-    rules = Rules(("consensus", "override", "advisory").index(mode), int(fast), 4, int(hold_exits))
-    biases = (records.NO_BIAS, records.BUY, records.SELL, records.HOLD)
-    sides = (-1, 0, 1)
-    for cross, bias, strong, side in product(sides if fast else (0,), biases, (False, True), sides):
-        target = expected_target(mode, fast, cross, bias, strong, side, hold_exits)
-        for shortable, killed in product((True, False), (True, False)):
-            signal = Signal(bias, int(strong), 0, 0, 0, int(shortable), int(killed), 0, 0)
-            allowed = 0 if killed or (target == -1 and not shortable) else target
-            assert target_of(cross, side, signal, rules) == allowed
+    strategy = {"mode": mode, "rule": "ema_cross" if fast else "none", "hold_exits": hold_exits}
+    actions, sides = ("", "BUY", "SELL", "HOLD"), (-1, 0, 1)
+    for shortable, killed in product((True, False), (True, False)):
+        desk = Desk(make_book([{"id": BTC, "shortable": shortable}], strategy=strategy))
+        if killed:
+            desk.apply(kill(1))
+        for cross, action, strong, side in product(sides if fast else (0,), actions, (False, True), sides):
+            set_ema_side(desk, cross)
+            desk.view.strategy.votes = {BTC: vote(1, action, confidence=1.0 if strong else 0.5)} if action else {}
+            target = expected_target(mode, fast, cross, action, strong, side, hold_exits)
+            allowed = 0 if target == -1 and not shortable else target
+            assert desk.strategy.target(0).nearest(side) == allowed
+            assert next_side(desk.strategy, 0, side) == (side, 0 if killed else allowed, NEVER)
 
 
 @pytest.mark.parametrize(
     ("closes", "points"), [(RISING, 1), (FALLING, -1), ([100.0] * 4, 0), (RISING[:3], 0), ([*RISING, 90.0], -1)]
 )
 def test_the_ema_rule_takes_the_side_of_the_fast_average(closes: list[float], points: int) -> None:
-    scene = scene_of("advisory", models=0)
+    scene, without_rule = scene_of("advisory", models=0), scene_of("consensus", "none")
     scene.market(closes)
-    bars, fast, slow = scene.desk.features.state.rows[0, [f.BARS, f.EMA_FAST, f.EMA_SLOW]].tolist()
-    signal = Signal(*scene.desk.strategy.state.signals[0].tolist())
-    assert rule_side(bars, fast, slow, signal, Rules(records.ADVISORY, 1, 4, 0)) == points
-    assert rule_side(bars, fast, slow, signal, Rules(records.ADVISORY, 0, 4, 0)) == 0
+    without_rule.market(closes)
+    assert scene.desk.strategy.rule_side(0) == (points or None)
+    assert without_rule.desk.strategy.rule_side(0) is None
 
 
 # Mode consensus
@@ -226,7 +227,7 @@ def test_missing_or_unusable_vote_levels_fall_back_to_atr_distances(
     scene = scene_of("consensus", "none", strategy={"stop_atr": 2.0, "target_atr": 3.0})
     scene.market(RISING)
     proposal = only(TradeProposed, scene.send(vote(4, action, **given)))
-    atr = float(scene.desk.features.state.rows[0, f.ATR])
+    atr = float(scene.desk.market.state.rows[0, f.ATR])
     assert atr > 0.0
     stop_distance, target_distance = None if stop_price else 2.0 * atr, None if target_price else 3.0 * atr
     assert levels_of(proposal) == (stop_price, stop_distance, target_price, target_distance)
@@ -314,7 +315,7 @@ def test_a_fill_that_arrives_after_the_kill_switch_is_closed(exit_ended: bool) -
     else:
         assert targets(scene.send(filled(entry, 103))) == [], "the exit covers it"
     fill_all(scene, answers, 102)
-    assert scene.desk.portfolio.quantity(0) == 0
+    assert scene.desk.portfolio.state.quantity(0) == 0
     assert targets(scene.market([101.0, 100.0], 6)) == []
 
 

@@ -6,7 +6,9 @@ from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
+from quorum.agents.desk import Desk
 from quorum.agents.risk.agent import Risk
+from quorum.agents.rules.records import BARS, EMA_FAST, EMA_SLOW
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested, OrderRole, Side
@@ -32,8 +34,7 @@ def risk_scene(price: float = 100.0, *instruments: str | dict[str, Any], **risk:
 
 def risk_of(scene: Scene) -> Risk:
     """Return the desk's risk agent."""
-    [risk] = [agent for agent in scene.desk.agents if isinstance(agent, Risk)]
-    return risk
+    return scene.desk.risk
 
 
 def orders_in(answers: Iterable[Event]) -> dict[OrderRole, OrderRequested]:
@@ -49,7 +50,7 @@ def set_position(
 ) -> Decimal:
     """Move the book to a position; return its quantity."""
     fill_all(scene, scene.send(proposal(minutes, target, price, key, **overrides)), price)
-    return scene.desk.portfolio.quantity(scene.desk.features.index_of[key])
+    return scene.desk.portfolio.state.quantity(scene.desk.view.index_of[key])
 
 
 def rejection_of(answers: Iterable[Event]) -> tuple[str, str, str, str]:
@@ -103,6 +104,11 @@ def scene_of(mode: str, fast: str = "ema_cross", models: int = 3, **sections: An
     scene = Scene(make_book(models=models, strategy=strategy, risk=risk, **sections))
     scene.send(clock(0))
     return scene
+
+
+def set_ema_side(desk: Desk, side: int, bars: int = 4) -> None:
+    """Put the first instrument's fast average above (1), below (-1) or on (0) the slow one, after `bars` bars."""
+    desk.view.market.rows[0, [BARS, EMA_FAST, EMA_SLOW]] = bars, 100.0 + side, 100.0
 
 
 def targets(answers: Iterable[Event]) -> list[str]:

@@ -15,7 +15,7 @@ import httpx2
 import msgspec
 import pytest
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.state import BookState

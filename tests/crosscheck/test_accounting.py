@@ -15,8 +15,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.features import Features
 from quorum.agents.portfolio import Portfolio
+from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.codec import decode
@@ -84,7 +84,7 @@ def brokered(trades: Sequence[Trade], lot: Decimal, cash: int) -> Account:
 def booked(trades: Sequence[Trade], lot: Decimal) -> list[PositionChanged]:
     """Book the trades with the portfolio agent and return the positions that it emits."""
     book = Book(name="b", cash=Decimal(CASH), instruments=(Instrument(id=BTC, lot_size=lot),))
-    portfolio = Portfolio(book, Features(book))
+    portfolio = Portfolio(View(book))
     return [
         changed
         for number, trade in enumerate(trades)

@@ -179,7 +179,7 @@ def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: En
 
 
 def _check_accounts(world: World) -> None:
-    engine, portfolio = world.engine, world.desk.portfolio
+    engine, portfolio = world.engine, world.desk.view.portfolio
     for index, key in enumerate(world.markets):
         assert portfolio.quantity(index) == owned(world, key), f"positions differ in {key}"
     for event in world.written(PositionAdjusted):
@@ -194,7 +194,7 @@ def _check_accounts(world: World) -> None:
         gained -= total(position.cost for position in engine.account.positions.values())
     for event in world.written(PositionAdjusted):
         gained -= event.quantity * event.price * world.markets[event.key].multiplier * (event.reason == "write_off")
-    assert portfolio.state.cash - PLENTY == gained, f"cash differs: {portfolio.state.cash - PLENTY}, {gained}"
+    assert portfolio.cash - PLENTY == gained, f"cash differs: {portfolio.cash - PLENTY}, {gained}"
 
 
 def _gained_by_own_trades(world: World, rates: dict[str, Decimal]) -> Decimal:

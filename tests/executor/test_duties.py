@@ -253,7 +253,7 @@ def test_an_order_declared_lost_is_booked_and_protected_if_it_fills() -> None:
     case.run(30)
     assert not case.desk.orders.state.working
     case.run(60)
-    assert (case.desk.portfolio.quantity(0), case.stops()) == (Decimal(2), [(2, 90)])
+    assert (case.desk.portfolio.state.quantity(0), case.stops()) == (Decimal(2), [(2, 90)])
 
 
 def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
@@ -261,7 +261,7 @@ def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
     case.order()
     case.run(10)
     assert case.last() == "OrderRejected book and venue differ: the book holds 0, the venue 1"
-    assert case.desk.breakers.halts(0) == "invariant"
+    assert case.desk.view.open_breaker(0, "no_increase", "flat") == "invariant"
     case.engine.trade_manually(BTC, "sell", D(1))
     case.run(61)
     case.order("second")

@@ -7,10 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
-from quorum.agents.agent import NEVER
 from quorum.agents.executor import life, markets, protection, reports, trades
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.wishes import Rank, Wish
+from quorum.agents.rules.snapshot import NEVER
 from tests.executor.simulation import Session
 from tests.executor.world import Topics
 from tests.tiers import sampled

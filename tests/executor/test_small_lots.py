@@ -125,7 +125,7 @@ def test_a_perpetual_that_is_too_small_to_close_halts_the_book_at_its_stop() -> 
     case.move(48_900)
     (found,) = case.written(DifferenceFound)
     assert found.text == "the position of 0.00009 has reached its stop, but the venue's minimum order is 0.0001"
-    assert (case.desk.breakers.halts(0), case.dust()) == ("invariant", [])
+    assert (case.desk.view.open_breaker(0, "no_increase", "flat"), case.dust()) == ("invariant", [])
 
 
 def test_the_alert_about_a_refused_stop_says_how_much_is_closed() -> None:

@@ -54,7 +54,7 @@ class Case(World):
         self.run(seconds)
 
     def positions(self) -> list[Decimal]:
-        return [self.desk.portfolio.quantity(k) for k in (0, 1)]
+        return [self.desk.portfolio.state.quantity(k) for k in (0, 1)]
 
     def refusals(self) -> int:
         return sum(change.status == "refused" for change in self.written(PlacementChanged))

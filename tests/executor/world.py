@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from quorum.agents.desk import Desk
 from quorum.agents.executor.messages import Request
-from quorum.agents.pipeline import Desk
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.account import Account
@@ -157,7 +157,7 @@ class World:
         decided = self.desk.apply(event)
         self.decisions += decided
         for approval in all_of(TradeApproved, decided):
-            price = self.desk.portfolio.prices[self.desk.portfolio.index_of[approval.key]]
+            price = self.desk.market.state.prices[self.desk.view.index_of[approval.key]]
             self.last_prices[approval.id] = Decimal(str(price))
         self.orders += [each for each in decided if isinstance(each, Request)]
 

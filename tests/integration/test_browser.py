@@ -211,7 +211,7 @@ def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, 
 def test_a_lesson_is_approved_in_the_inbox(tab: Page, kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    monkeypatch.setattr("quorum.agents.pipeline.Trades", experienced())
+    monkeypatch.setattr("quorum.agents.desk.Memory", experienced())
     with serving_live(kafka, make_book(name="btc", models=0, lessons=LEARN)) as server, closing(tab.context):
         assert patiently("control", "learn", "btc").code == 0
         let_commands_wait(tab, PATIENCE_S)

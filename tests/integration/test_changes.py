@@ -38,7 +38,7 @@ BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
     desk = present_state(kafka, book).running.desk
     assert desk is not None
-    return {name: desk.portfolio.quantity(k) for k, name in enumerate(desk.features.instruments)}
+    return {name: desk.portfolio.state.quantity(k) for k, name in enumerate(desk.view.instruments)}
 
 
 def entries(kafka: Kafka, book: str) -> int:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from quorum.agents.memory.trades import Trades
+from quorum.agents.memory.agent import Memory
+from quorum.agents.rules.snapshot import Moves
+from quorum.agents.state.view import View
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
 from tests.agents.builders import BTC
@@ -21,20 +22,20 @@ from tests.integration.test_status import patiently
 pytestmark = pytest.mark.nightly
 
 PRELUDE = """
-from quorum.agents import pipeline
+from quorum.agents import desk
 from tests.integration.test_nightly import experienced
-pipeline.Trades = experienced()
+desk.Memory = experienced()
 """
 
 
-def experienced() -> type[Trades]:
+def experienced() -> type[Memory]:
     """Return a memory that starts with a month of trades, for which no test can wait."""
-    snapshot = restored(book_of(), month()).trades.snapshot()
+    snapshot = restored(book_of(), month()).memory.snapshot()
 
-    class Experienced(Trades):
-        def __init__(self, *arguments: Any) -> None:
-            super().__init__(*arguments)
-            self.restore(snapshot)
+    class Experienced(Memory):
+        def __init__(self, view: View) -> None:
+            super().__init__(view)
+            self.restore(snapshot, Moves(view.instruments, view.instruments), modules_off=["lessons"])
 
     return Experienced
 
@@ -48,7 +49,7 @@ def test_a_live_book_proposes_a_lesson_and_obeys_its_operator(
 ) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    monkeypatch.setattr("quorum.agents.pipeline.Trades", experienced())
+    monkeypatch.setattr("quorum.agents.desk.Memory", experienced())
     path = tmp_path / "btc.yaml"
     path.write_text(json.dumps({"name": "btc", "instruments": [{"id": BTC}], "lessons": LEARN}))
     with closing(Session(kafka, tmp_path, PRELUDE)) as session:

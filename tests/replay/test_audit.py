@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ import pytest
 from quorum.agents.portfolio import Portfolio
 from quorum.replay.audit import log as audit_log
 from quorum.replay.audit.run import audit
-from quorum.schemas.base import Event
 from quorum.schemas.errors import DivergedError, QuorumError
 from quorum.schemas.events.execution import OrderFilled
 
@@ -81,10 +79,10 @@ def test_audit_reports_a_missing_final_line_break(copy: Path) -> None:
 
 
 def test_audit_reports_a_difference_before_a_later_agent_failure(copy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def on_order_filled(_: Portfolio, fill: OrderFilled) -> Iterator[Event]:
+    def trade(_: Portfolio, fill: OrderFilled, _change: object) -> None:
         raise ZeroDivisionError(fill.id)
 
-    monkeypatch.setattr(Portfolio, "on_order_filled", on_order_filled)
+    monkeypatch.setattr(Portfolio, "_trade", trade)
     assert "agent portfolio failed" in audit_error(copy)
     spoil(copy, "proposals", 0)
     assert audit_error(copy).startswith("proposals.jsonl differs")

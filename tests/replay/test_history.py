@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents import features as f
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
+from quorum.agents.rules import records as f
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
 from quorum.schemas.errors import ArchiveError
@@ -27,7 +27,7 @@ NOW = DAY + 300 * NS_PER_MIN
 
 
 def indicators(desk: Desk) -> np.ndarray:
-    return np.asarray(desk.features.state.rows[:, f.BARS : f.FEED])
+    return np.asarray(desk.market.state.rows[:, f.BARS : f.FEED])
 
 
 def seen(root: Path, start_ns: int) -> Desk:
@@ -54,7 +54,7 @@ def test_history_gives_the_same_indicators_as_watching_the_market(tmp_path: Path
         trades=[trade(ETH, n, DAY + n * 20 * NS_PER_S, 50 + n % 7) for n in range(900)],
     )
     desk = desk_with_history(tmp_path)
-    assert desk.features.bars_needed() == 0
+    assert desk.market.bars_needed() == 0
     assert (indicators(desk)[0] == indicators(seen(tmp_path, DAY + 260 * NS_PER_MIN))[0]).all()
     assert (indicators(desk)[1] == indicators(seen(tmp_path, DAY + 259 * NS_PER_MIN))[1]).all()
 
@@ -64,9 +64,9 @@ def test_reports_how_many_bars_are_still_needed(tmp_path: Path) -> None:
     (history,) = histories(tmp_path, BOOK, NOW, "ann")
     assert (history.instrument, len(history.bars)) == (BTC, 6)
     desk = Desk(replace(BOOK, instruments=BOOK.instruments[:1]))
-    assert desk.features.bars_needed() == 10
+    assert desk.market.bars_needed() == 10
     desk.apply(history)
-    assert desk.features.bars_needed() == 4
+    assert desk.market.bars_needed() == 4
 
 
 def test_rejects_old_history_unless_the_market_was_closed(tmp_path: Path) -> None:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 import pytest
 
-from quorum.agents.agent import Handler
-from quorum.agents.outcomes.agent import Outcomes
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
+from quorum.agents.pipeline import HANDLERS
+from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import BarClosed
@@ -17,18 +17,15 @@ from quorum.storage.log import MemoryLog
 from tests.replay.market import Market, book_of, engine_of
 
 
-class Listening(Outcomes):
-    """Emits an alert for each bar."""
+def on_bar(voting: Voting, bar: BarClosed) -> Iterator[Event]:
+    yield voting.emit(AlertRaised, bar, severity="info", text=f"{bar.key} closed at {bar.close}")
 
-    def handlers(self) -> Mapping[type[Event], Handler]:
-        return {**super().handlers(), BarClosed: self.on_bar}
 
-    def on_bar(self, bar: BarClosed) -> Iterator[Event]:
-        yield self.emit(AlertRaised, bar, severity="info", text=f"{bar.key} closed at {bar.close}")
+on_bar.__module__ = Voting.__module__  # a handler runs as the agent whose package it is in
 
 
 def test_an_agent_receives_every_market_event_that_it_handles(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.pipeline.Outcomes", Listening)
+    monkeypatch.setitem(HANDLERS, "BarClosed", (on_bar,))
     book, market, log = book_of(), Market(seed=1, minutes=300), MemoryLog()
     engine = engine_of(book, log)
     rows = sum(len(frame) for frame in engine.run(market.frames(), market.inputs))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import errno
 import gc
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,7 @@ import msgspec
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.agents.portfolio import Portfolio
 from quorum.connectors.archive.folders import write
 from quorum.replay.audit.run import audit
@@ -24,7 +24,7 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import SharedData, Sources
 from quorum.reports.pages.results import Summary, Unlogged
-from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
@@ -115,10 +115,10 @@ def test_a_failed_agent_ends_the_run_with_an_alert(
 
 
 def test_audit_reproduces_an_agent_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def on_order_filled(_: Portfolio, fill: OrderFilled) -> Iterator[Event]:
+    def trade(_: Portfolio, fill: OrderFilled, _change: object) -> None:
         raise ZeroDivisionError(fill.id)
 
-    monkeypatch.setattr(Portfolio, "on_order_filled", on_order_filled)
+    monkeypatch.setattr(Portfolio, "_trade", trade)
     with pytest.raises(StoppedError, match="agent portfolio failed on") as raised:
         _run(tmp_path)
     with pytest.raises(StoppedError) as again:

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.features import PRICE
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
+from quorum.agents.rules.records import PRICE
 from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
@@ -32,7 +32,7 @@ def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
     for row in range(len(frame)):
         desk.apply_row(frame, row, row)
         k, time = int(frame.instrument[row]), int(frame.observed_at[row])
-        samples[frame.instruments[k], time // every_ns] = time, float(desk.features.state.rows[k, PRICE])
+        samples[frame.instruments[k], time // every_ns] = time, float(desk.market.state.rows[k, PRICE])
     return samples
 
 

@@ -22,8 +22,8 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.agent import NEVER
 from quorum.agents.frame import Frame
+from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.running import RunningBook
 from quorum.replay.engine import CLOCK_RANK, RANK_OF
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -368,14 +368,14 @@ class Host:
     def _differences(self) -> Iterator[tuple[str, str, str]]:
         desk, checker = self.running.desk, self.checker
         assert desk is not None
-        accounts, index_of = checker.accounts, desk.features.index_of
+        accounts, index_of = checker.accounts, desk.view.index_of
         known = {desk.book.instruments[order.index].id for order in desk.orders.state.working.values()}
         if set(desk.orders.state.working) != set(checker.open_orders()):
             yield "orders", "", f"the book knows of other orders, in {known or 'nothing'}"
         if desk.portfolio.state.cash != accounts.cash:
             yield "cash", "", f"the book has {desk.portfolio.state.cash}, not {accounts.cash}"
         for name, held in accounts.quantity.items():
-            quantity = desk.portfolio.quantity(index_of[name]) if name in index_of else ZERO
+            quantity = desk.portfolio.state.quantity(index_of[name]) if name in index_of else ZERO
             if quantity != held:
                 yield "position", name, f"the book has {quantity}, not {held}"
         for instrument in desk.book.instruments:

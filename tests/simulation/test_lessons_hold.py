@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.book.lessons import LessonSettings
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected

@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import ExitKind, OrderRequested

@@ -6,7 +6,7 @@ from functools import cache
 
 import pytest
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import TradeConfirmed, TradeRequested, TradeWithdrawn

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.book.risk import Group, TradingHours
 from tests.simulation.breakers import ignored_actions, with_breakers

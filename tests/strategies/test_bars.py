@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents import features as f
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
+from quorum.agents.rules import records as f
 from quorum.agents.series import bars as b
 from quorum.schemas.base import NS_PER_S, Event
 from tests.agents.builders import BTC, ETH, T0, bar, make_book, quote, trade
@@ -73,4 +73,4 @@ def test_longer_bars_are_the_same_for_a_timeframe_for_the_book_and_for_its_featu
         from_parts.apply(event)
     for _, high, low, close, _, start, _, _ in expected:
         from_bars.apply(bar(start + 5, close, high, low, interval_s=300))
-    assert (from_parts.features.state.rows[0, : f.FEED] == from_bars.features.state.rows[0, : f.FEED]).all()
+    assert (from_parts.market.state.rows[0, : f.FEED] == from_bars.market.state.rows[0, : f.FEED]).all()

@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.frame import Floats
-from quorum.agents.own_rule import graph_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import Interpreter, Results, Runtime
+from quorum.agents.series.loading import graph_of
 from quorum.replay import check
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BreakerSettings

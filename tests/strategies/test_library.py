@@ -11,13 +11,13 @@ import pytest
 
 from benchmarks.pictures import drawn
 from quorum import indicators as ta
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats
-from quorum.agents.own_rule import rule_in
-from quorum.agents.pipeline import Desk
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Definition
 from quorum.agents.series.evaluate import BAR, SHOWN, WANTED, Interpreter, Runtime
 from quorum.agents.series.graph import rule_graph, settings_of, table_graph, with_settings
+from quorum.agents.series.loading import rule_in
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine

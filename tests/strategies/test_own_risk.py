@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.audit.run import audit

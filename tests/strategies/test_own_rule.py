@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.own_rule import NOT_AMENDED
-from quorum.agents.pipeline import Desk
 from quorum.agents.rules.changes import Held, change_refusal, differences
 from quorum.agents.series.evaluate import Runtime
+from quorum.agents.strategy.rule import NOT_AMENDED
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError

@@ -15,7 +15,10 @@ import pytest
 from confluent_kafka import KafkaException
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
+from quorum.agents.risk import constraints
+from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.breakers import board, faults
 from quorum.connectors.alerts.message import REPEAT, Message
 from quorum.connectors.alerts.routes import LinkSettings, Routes
 from quorum.connectors.alerts.transports import DeliveryError
@@ -26,7 +29,7 @@ from quorum.schemas.book.breakers import BREAKERS, EFFECTS
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, SecretError
 from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.control import BookPaused, ClockTicked
+from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled
 from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested, RuleFailed
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
@@ -248,8 +251,8 @@ def kinds_of(*events: Event) -> list[str]:
     return [event.kind for event in world.topic if isinstance(event, NoticeQueued) and event.channels]
 
 
-def breakers() -> Any:
-    return Desk(BOOK).breakers
+def breakers() -> Risk:
+    return Desk(BOOK).risk
 
 
 CAUSE = replace(sparse(ClockTicked), book=BOOK.name, seq=1)
@@ -269,27 +272,30 @@ FORGED = [
 def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
     agent = breakers()
     agent.book = replace(BOOK, breakers=replace(BOOK.breakers, actions={rule: action}))
-    tripped, raised = agent.breach(CAUSE, rule, 5.2)
+    tripped, raised = board.breach(agent, CAUSE, rule, 5.2)
     assert (kind_of(raised), len(kinds_of(tripped, raised))) == (None, 1)
 
 
 @pytest.mark.parametrize("text", ["cash is not conserved", *FORGED])
 def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quotes(text: str) -> None:
-    assert kinds_of(*breakers().breach(CAUSE, "rolling_loss", 5.2)) == ["loss"]
-    assert kinds_of(*breakers().breach(CAUSE, "data_gap", 61, BOOK.instruments[0].id)) == ["stale-data"]
+    assert kinds_of(*board.breach(breakers(), CAUSE, "rolling_loss", 5.2)) == ["loss"]
+    assert kinds_of(*board.breach(breakers(), CAUSE, "data_gap", 61, BOOK.instruments[0].id)) == ["stale-data"]
     difference = replace(full(DifferenceFound), text=text, advice=text)
-    assert kinds_of(*breakers().on_difference_found(difference)) == ["invariant"]
-    assert kinds_of(*breakers()._on_broken(CAUSE, text)) == ["invariant"]
-    assert kinds_of(*breakers().on_stray_fill(replace(full(OrderFilled), key=text))) == ["invariant"]
-    assert kinds_of(*breakers().on_forgotten_fill(replace(full(FundingPaid), id=text))) == ["invariant"]
-    assert kinds_of(*breakers().on_rule_failed(replace(full(RuleFailed), file=text, error=text))) == ["rule"]
+    assert kinds_of(*faults.on_difference_found(breakers(), difference)) == ["invariant"]
+    assert kinds_of(*faults._on_broken(breakers(), CAUSE, text)) == ["invariant"]
+    assert kinds_of(*faults.on_stray_fill(breakers(), replace(full(OrderFilled), key=text))) == ["invariant"]
+    assert kinds_of(*faults.on_forgotten_fill(breakers(), replace(full(FundingPaid), id=text))) == ["invariant"]
+    assert kinds_of(*faults.on_rule_failed(breakers(), replace(full(RuleFailed), file=text, error=text))) == ["rule"]
 
 
 @pytest.mark.parametrize("text", FORGED)
 def test_quoted_text_cannot_choose_a_kind_or_hide_an_alert(text: str) -> None:
-    risk: Any = next(agent for agent in Desk(BOOK).agents if agent.name == "risk")
-    assert kinds_of(*risk.on_book_paused(replace(full(BookPaused), reason=text))) == ["other"]
-    assert kinds_of(risk.emit(AlertRaised, CAUSE, severity="warning", text=text)) == ["other"]
+    risk = Desk(BOOK).risk
+    assert kinds_of(*constraints.on_book_paused(risk, replace(full(BookPaused), reason=text))) == ["other"]
+    assert kinds_of(*constraints.on_book_resumed(risk, replace(full(BookResumed), reason=text))) == ["other"]
+    assert kinds_of(*constraints.on_kill_switch_pulled(risk, replace(full(KillSwitchPulled), reason=text))) == ["other"]
+    assert kinds_of(risk.refusal(CAUSE, text)) == ["other"]
+    assert kinds_of(Desk(BOOK).strategy.emit(AlertRaised, CAUSE, severity="warning", text=text)) == ["other"]
     for position, kind in (("fills/0/1", "invariant"), ("control/0/1", "other")):
         letter = replace(full(RecordRefused), position=position, reason=f"BookChangeRequested.settings: {text}")
         raised = alert_about(letter, BOOK.name)
@@ -370,7 +376,7 @@ def test_a_difference_from_the_venue_is_one_alert_until_the_book_is_resumed() ->
         )
         return world.run(seconds)
 
-    found = breakers().on_difference_found(replace(full(DifferenceFound), seq=1))
+    found = faults.on_difference_found(breakers(), replace(full(DifferenceFound), seq=1))
     assert world.deliver(*found) == ["[critical] an invariant is violated"]
     assert report_for(100, problem="they differ", has_difference=True) == []
     assert report_for(100, problem="timed out") == ["[critical] orders do not reach the venue"]

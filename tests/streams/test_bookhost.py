@@ -97,7 +97,7 @@ def test_rejects_a_damaged_or_foreign_snapshot() -> None:
 def test_a_failing_book_reports_the_error_once_and_stops() -> None:
     host = after(40)
     before = host.running.snapshot()
-    with patch.object(Portfolio, "on_clock_ticked", side_effect=ZeroDivisionError("boom")):
+    with patch.object(Portfolio, "_boundary", side_effect=ZeroDivisionError("boom")):
         failed = BookHost(HISTORY.book.name, HISTORY.book)
         lines = [event for entry in JOURNAL for event in failed.feed([entry])]
     assert host.running.snapshot() == before

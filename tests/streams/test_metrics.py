@@ -10,7 +10,7 @@ from importlib import import_module
 import msgspec
 import pytest
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode

@@ -4,46 +4,50 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.risk.checks.entry import TRIAL, Entry, Reading
 from quorum.agents.rules.margin import Holding, cushion, price_after
 from quorum.agents.rules.money import ZERO, divide, figure, multiply, subtract
-from quorum.agents.rules.sizing import Sizing
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.agents.rules.records import DAY_START, HIGHEST
+from quorum.agents.state.entry import Entry, Reading
+from quorum.agents.state.risk import Effect
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 
+HALTS: tuple[Effect, ...] = ("no_increase", "flat")
 FAILED = Reading(passed=False)
 
 
 def killed(entry: Entry) -> Reading | None:
     """Fail while the kill switch is pulled."""
-    return FAILED if entry.standing.killed else None
+    return FAILED if not entry.is_trial and entry.view.risk.constraint("kill switch") else None
 
 
 def paused(entry: Entry) -> Reading | None:
     """Fail while an operator has paused the book."""
-    return FAILED if entry.standing.paused else None
+    return FAILED if not entry.is_trial and entry.view.risk.constraint("paused") else None
 
 
 def breaker(entry: Entry) -> Reading | None:
     """Fail while a breaker halts the book or the instrument."""
-    rule = entry.facts.breakers.halts(entry.index)
+    rule = entry.view.open_breaker(entry.index, *HALTS)
     return Reading(passed=False, limit=rule) if rule else None
 
 
 def daily_loss(entry: Entry) -> Reading:
     """Measure the loss since midnight UTC. Its breaker decides, because that watches every price."""
-    breakers, most = entry.facts.breakers, entry.facts.book.breakers.max_daily_loss_pct
-    return Reading(breakers.halts(entry.index) != "daily_loss", f"{most:g}", f"{breakers.daily_loss_pct():.4f}")
+    view, most = entry.view, entry.view.book.breakers.max_daily_loss_pct
+    return Reading(
+        view.open_breaker(entry.index, *HALTS) != "daily_loss", f"{most:g}", f"{view.loss_pct(DAY_START):.4f}"
+    )
 
 
 def drawdown(entry: Entry) -> Reading:
     """Measure the loss since the peak of equity. Its breaker decides, too."""
-    breakers, most = entry.facts.breakers, entry.facts.book.breakers.max_drawdown_pct
-    return Reading(breakers.halts(entry.index) != "drawdown", f"{most:g}", f"{breakers.drawdown_pct():.4f}")
+    view, most = entry.view, entry.view.book.breakers.max_drawdown_pct
+    return Reading(view.open_breaker(entry.index, *HALTS) != "drawdown", f"{most:g}", f"{view.loss_pct(HIGHEST):.4f}")
 
 
 def restricted(entry: Entry) -> Reading:
     """Fail for an instrument on the restricted list."""
-    is_listed = entry.instrument.is_among(entry.facts.limits.restricted)
+    is_listed = entry.instrument.is_among(entry.view.risk.limits.restricted)
     return Reading(not is_listed, value="listed" if is_listed else "not listed")
 
 
@@ -58,7 +62,7 @@ def hours(entry: Entry) -> Reading | None:
 
 def contract(entry: Entry) -> Reading | None:
     """Fail for a future that is about to expire, or whose predecessor still trades."""
-    is_current = not entry.instrument.expiry or entry.facts.book.is_current(entry.instrument, entry.now)
+    is_current = not entry.instrument.expiry or entry.view.book.is_current(entry.instrument, entry.now)
     return None if is_current else Reading(passed=False, limit_value=entry.instrument.expiry)
 
 
@@ -69,7 +73,7 @@ def short_sale(entry: Entry) -> Reading | None:
 
 def old_position(entry: Entry) -> Reading | None:
     """Fail while an earlier position or entry on this side has not ended. An add waits only for orders."""
-    orders = entry.facts.orders
+    orders = entry.view.orders
     is_busy = orders.under_way(entry.index) if entry.terms.adds else entry.adds_to
     return FAILED if is_busy else None
 
@@ -81,7 +85,7 @@ def tick(entry: Entry) -> Reading:
 
 def price_age(entry: Entry) -> Reading:
     """Measure the age of the last price, in seconds, rounded up."""
-    most, age_s = entry.facts.limits.max_price_age_s, -((entry.facts.priced_at(entry.index) - entry.now) // NS_PER_S)
+    most, age_s = entry.view.risk.limits.max_price_age_s, -((entry.view.priced_at(entry.index) - entry.now) // NS_PER_S)
     return Reading(age_s <= most, most, age_s)
 
 
@@ -98,42 +102,25 @@ def held_elsewhere(entry: Entry) -> Reading | None:
 
 def _elsewhere(entry: Entry) -> str | None:
     """Return the breaker of the first other listing that is in the way; empty if it is only held; else None."""
-    facts = entry.facts
-    for k in () if entry.standing is TRIAL else facts.orders.listings[entry.index]:
-        if k != entry.index and ((rule := facts.breakers.halts(k)) or facts.orders.most(k)):
+    view = entry.view
+    for k in () if entry.is_trial else view.listings[entry.index]:
+        if k != entry.index and ((rule := view.open_breaker(k, *HALTS)) or view.most(k)):
             return rule
     return None
 
 
-def losing_pattern(entry: Entry) -> Reading | None:
-    """Fail if a lesson in force matches the entry. Adds and manual trades are not judged."""
-    terms, facts = entry.terms, entry.facts
-    if terms.request or entry.held or entry.standing is TRIAL:
-        return None
-    found = facts.lessons.against(facts.orders.listings[entry.index][0], entry.side, entry.now)
-    return Reading(passed=False, limit=found[0], value=found[1]) if found else None
-
-
 def orders_today(entry: Entry) -> Reading:
     """Count the entries that were approved earlier in the UTC day."""
-    most, count = entry.facts.exact["max_orders_per_day"], entry.standing.orders_today
+    state, most = entry.view.risk, entry.view.risk.exact["max_orders_per_day"]
+    count = state.orders_today if entry.now // NS_PER_DAY == state.day and not entry.is_trial else 0
     return Reading(count < most, most, count)
 
 
 def open_orders(entry: Entry) -> Reading:
     """Count the entries that are working, each once, however many child orders it takes."""
-    most, state = entry.facts.exact["max_open_orders"], entry.facts.orders.state
+    most, state = entry.view.risk.exact["max_open_orders"], entry.view.orders
     count = len({*state.schedules, *(order.approval for order in state.working.values() if order.role == "entry")})
     return Reading(count < most, most, count)
-
-
-def similar_trades(entry: Entry) -> Reading | None:
-    """Measure how often similar trades won. Adds, and trades that a person requests or confirms, are not judged."""
-    terms, rag, recalled = entry.terms, entry.facts.book.rag, entry.facts.trades.state.recalled
-    if isinstance(terms, Sizing) or terms.request or terms.adds or entry.standing is TRIAL or not rag or not recalled:
-        return None
-    least, rate = rag.min_weighted_win_rate, recalled.win_rate
-    return None if rate is None else Reading(rate >= least, least, rate)
 
 
 def isolated_distance(entry: Entry) -> Reading | None:
@@ -142,7 +129,7 @@ def isolated_distance(entry: Entry) -> Reading | None:
     if instrument.kind == "spot" or instrument.margin_mode == "cross" or not price:
         return None
     new = Holding(instrument, Decimal(entry.side), multiply(multiply(price, instrument.multiplier), entry.side), price)
-    parts = (part for part in (new, entry.facts.holding(entry.index)) if multiply(part.quantity, entry.side) > ZERO)
+    parts = (part for part in (new, entry.view.holding(entry.index)) if multiply(part.quantity, entry.side) > ZERO)
     move = min(multiply(subtract(price, price_after(part, cushion(part, ZERO, ()))), entry.side) for part in parts)
-    least, distance = entry.facts.exact["min_liquidation_distance_pct"], divide(multiply(move, 100), price)
+    least, distance = entry.view.risk.exact["min_liquidation_distance_pct"], divide(multiply(move, 100), price)
     return Reading(distance >= least, figure(least), figure(distance))

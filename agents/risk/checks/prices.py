@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.features import Quote
-from quorum.agents.risk.checks.entry import TRIAL, Entry, Reading
 from quorum.agents.rules.money import ZERO, add, divide, exact, figure, magnitude, moved_by_bps, multiply, subtract
 from quorum.agents.rules.sizing import Sizing, entry_price, level_on_tick, passed_level
+from quorum.agents.state.entry import Entry, Reading
+from quorum.agents.state.market import Quote
 from quorum.schemas.base import NS_PER_S, venue_of
 
 
 def from_last(entry: Entry) -> Reading:
     """Measure how far the order's price is from the last price."""
-    return _distance(entry, entry.price, entry.facts.exact["collar_last_bps"])
+    return _distance(entry, entry.price, entry.view.risk.exact["collar_last_bps"])
 
 
 def from_mid(entry: Entry) -> Reading:
     """Measure how far the order's price is from the middle of bid and ask."""
-    return _distance(entry, _mid(entry), entry.facts.exact["collar_mid_bps"])
+    return _distance(entry, _mid(entry), entry.view.risk.exact["collar_mid_bps"])
 
 
 def _distance(entry: Entry, reference: Decimal, most: Decimal) -> Reading:
@@ -33,10 +33,10 @@ def _distance(entry: Entry, reference: Decimal, most: Decimal) -> Reading:
 
 def collar_price(entry: Entry) -> Decimal | None:
     """Return the worst tick within all collars, or None if fills are not bounded."""
-    limits, side = entry.facts.limits, entry.side
+    limits, side = entry.view.risk.limits, entry.side
     if not limits.collar_last_bps and not limits.collar_mid_bps:
         return None
-    account = entry.facts.book.accounts.get(venue_of(entry.instrument.id))
+    account = entry.view.book.accounts.get(venue_of(entry.instrument.id))
     if account and account.kind == "metatrader":  # it refuses a limit that would trade at once
         return None
     collars = (entry.price, limits.collar_last_bps), (_mid(entry), limits.collar_mid_bps)
@@ -45,7 +45,7 @@ def collar_price(entry: Entry) -> Decimal | None:
 
 
 def _quote(entry: Entry) -> Quote | None:
-    quote, oldest = entry.facts.features.quote(entry.index), entry.now - entry.facts.limits.max_price_age_s * NS_PER_S
+    quote, oldest = entry.view.market.quotes[entry.index], entry.now - entry.view.risk.limits.max_price_age_s * NS_PER_S
     return quote if quote and quote.occurred_at >= oldest else None
 
 
@@ -66,7 +66,7 @@ def target(entry: Entry) -> Reading | None:
 
 def _level(entry: Entry, name: str) -> Reading | None:
     terms = entry.terms
-    market = float(entry.price) if isinstance(terms, Sizing) or entry.standing is TRIAL else terms.price
+    market = float(entry.price) if isinstance(terms, Sizing) or entry.is_trial else terms.price
     found = passed_level(terms, market, entry.side)
     if found is None or found.limit != name:
         return None
@@ -78,7 +78,7 @@ def reward_to_risk(entry: Entry) -> Reading:
 
     The ratio is compared as it is logged, so that 3 ATRs over 1.5 ATRs are 2 whatever the floats' last digits.
     """
-    terms, least = entry.terms, entry.facts.exact["min_reward_to_risk"]
+    terms, least = entry.terms, entry.view.risk.exact["min_reward_to_risk"]
     price = exact(entry_price(float(entry.price), float(terms.limit_price) if terms.limit_price else None, entry.side))
     risk = _away(price, terms.stop_price, terms.stop_distance, -entry.side)
     reward = _away(price, terms.target_price, terms.target_distance, entry.side)

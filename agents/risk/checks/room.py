@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Iterator
 from decimal import Decimal
 
-from quorum.agents.risk.checks.entry import Entry, Facts
 from quorum.agents.rules.margin import available, largest_entry
 from quorum.agents.rules.money import (
     COST_STEP,
@@ -25,17 +24,17 @@ from quorum.agents.rules.money import (
     to_step,
     total,
 )
-from quorum.agents.rules.order import SIGN
 from quorum.agents.rules.sizing import Bound
+from quorum.agents.state.entry import Entry
+from quorum.agents.state.view import View
 from quorum.schemas.book.book import Instrument
-from quorum.schemas.events.execution import Side
 
 HUNDRED = Decimal(100)
 
 
 def position(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional in the instrument."""
-    return (_share(entry, name, entry.facts.exact[name], entry.held),)
+    return (_share(entry, name, entry.view.risk.exact[name], entry.held),)
 
 
 def gross(entry: Entry, name: str) -> Iterable[Bound]:
@@ -43,36 +42,18 @@ def gross(entry: Entry, name: str) -> Iterable[Bound]:
     used = entry.held
     for _, notional in _others(entry):
         used = add(used, notional)
-    return (_share(entry, name, entry.facts.exact[name], used),)
+    return (_share(entry, name, entry.view.risk.exact[name], used),)
 
 
 def net(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional on the entry's side less that of the hedges."""
-    others = total(_leaning(entry.facts, k, entry.side) for k, _ in _others(entry))
-    return (_share(entry, name, entry.facts.exact[name], add(others, entry.held)),)
-
-
-def _leaning(facts: Facts, k: int, side: int) -> Decimal:
-    """Return the most that an instrument may add to a side. A hedge counts once it has filled, and until it exits."""
-    quantity, orders = facts.orders.open_on(k, side), facts.orders
-    exits = total(order.left for order in orders.under_way(k) if order.role == "exit" and SIGN[order.side] == side)
-    hedge = max(subtract(multiply(facts.portfolio.quantity(k), -side), exits), ZERO)
-    return multiply(subtract(quantity, hedge), facts.portfolio.unit(k))
-
-
-def unhedged_sides(facts: Facts, filled: str) -> list[Side]:
-    """Return the sides that are beyond the limit on net exposure after a fill of this order has shrunk a position."""
-    order, everything = facts.orders.known(filled), range(len(facts.book.instruments))
-    if order and order.role == "entry":
-        return []
-    most = percent_of(facts.portfolio.equity(), facts.exact["max_net_exposure_pct"])
-    sides = [order.side] if order else list(SIGN)
-    return [side for side in sides if total(_leaning(facts, k, SIGN[side]) for k in everything) > most]
+    others = total(entry.view.leaning(k, entry.side) for k, _ in _others(entry))
+    return (_share(entry, name, entry.view.risk.exact[name], add(others, entry.held)),)
 
 
 def groups(entry: Entry, name: str) -> Iterator[Bound]:
     """Bound the gross notional of each group that the instrument is in. A hedge earns no credit here."""
-    for label, group in entry.facts.limits.groups.items():
+    for label, group in entry.view.risk.limits.groups.items():
         if _is_named(entry, entry.index, group.instruments):
             others = total(notional for k, notional in _others(entry) if _is_named(entry, k, group.instruments))
             yield _share(entry, f"{name}.{label}", exact(group.max_exposure_pct), add(others, entry.held))
@@ -80,10 +61,10 @@ def groups(entry: Entry, name: str) -> Iterator[Bound]:
 
 def quantity(entry: Entry, name: str) -> Iterator[Bound]:
     """Bound the units that are held, long plus short, in all listings that a limit names."""
-    unit, orders = multiply(entry.price, entry.instrument.multiplier), entry.facts.orders
+    unit, view = multiply(entry.price, entry.instrument.multiplier), entry.view
     limits = [
-        (most, total(orders.most(k) for k, _ in _others(entry) if _is_named(entry, k, [key])))
-        for key, most in entry.facts.limits.max_quantity.items()
+        (most, total(view.most(k) for k, _ in _others(entry) if _is_named(entry, k, [key])))
+        for key, most in entry.view.risk.limits.max_quantity.items()
         if _is_named(entry, entry.index, [key])
     ]
     if limits:
@@ -95,19 +76,19 @@ def quantity(entry: Entry, name: str) -> Iterator[Bound]:
 
 def _is_named(entry: Entry, k: int, names: Container[str]) -> bool:
     """Return whether one of an instrument's listings is named, so that routing is no way around a limit."""
-    return any(entry.facts.book.instruments[each].is_among(names) for each in entry.facts.orders.listings[k])
+    return any(entry.view.book.instruments[each].is_among(names) for each in entry.view.listings[k])
 
 
 def order(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional of the order."""
-    most = entry.facts.exact[name]
+    most = entry.view.risk.exact[name]
     return (Bound(name, most, most, after=lambda notional: notional),)
 
 
 def leverage(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional per unit of the margin that is free after the fee."""
     instrument, free, fee = entry.instrument, _free(entry), _fee(entry, entry.index)
-    most = largest_entry(instrument, free, entry.facts.book.venue.at(instrument.id).taker_bps)
+    most = largest_entry(instrument, free, entry.view.book.venue.at(instrument.id).taker_bps)
 
     def after(notional: Decimal) -> Decimal | None:
         left = subtract(free, multiply(notional, fee))
@@ -118,7 +99,7 @@ def leverage(entry: Entry, name: str) -> Iterable[Bound]:
 
 def cash(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound what the entry and its fee take from free cash. A short sale on spot ties up its whole notional."""
-    least, free = entry.facts.exact[name], subtract(_free(entry), _fees_due(entry))
+    least, free = entry.view.risk.exact[name], subtract(_free(entry), _fees_due(entry))
     rate = add(_initial(entry.instrument), _fee(entry, entry.index))
     most = floor_to_step(divide(subtract(free, percent_of(entry.equity, least)), rate), COST_STEP)
     return (Bound(name, least, most, after=lambda size: _pct(subtract(free, multiply(size, rate)), entry.equity)),)
@@ -136,7 +117,7 @@ def maintenance_margin(entry: Entry, name: str) -> Iterator[Bound]:
 
 def _margin(entry: Entry, name: str, rate_of: Callable[[Instrument], Decimal]) -> Iterator[Bound]:
     if entry.instrument.kind != "spot":
-        limit, rate, listed = entry.facts.exact[name], rate_of(entry.instrument), entry.facts.book.instruments
+        limit, rate, listed = entry.view.risk.exact[name], rate_of(entry.instrument), entry.view.book.instruments
         sizes = (*_others(entry), (entry.index, entry.held))
         used = total(multiply(size, rate_of(listed[k])) for k, size in sizes if listed[k].kind != "spot")
         most = to_step(divide(subtract(percent_of(entry.equity, limit), used), rate), COST_STEP)
@@ -149,10 +130,10 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
     The distance is the margin above maintenance over what a move of 100 % would take of it. Spot and isolated entries
     are bounded too, since they take their cash from the same account.
     """
-    facts, instrument, least = entry.facts, entry.instrument, entry.facts.exact[name]
+    view, instrument, least = entry.view, entry.instrument, entry.view.risk.exact[name]
     free = subtract(_free(entry), _fees_due(entry))
-    spare, at_risk = _cross_margin(facts, free, (*_others(entry), (entry.index, entry.held)))
-    is_cross = facts.holding(entry.index).is_cross
+    spare, at_risk = _cross_margin(view, free, (*_others(entry), (entry.index, entry.held)))
+    is_cross = view.holding(entry.index).is_cross
     takes = add(_maintenance(instrument) if is_cross else _initial(instrument), _fee(entry, entry.index))
     risks = _loss(instrument, entry.side) if is_cross else ZERO
 
@@ -164,32 +145,34 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
         yield Bound(name, least, floor_to_step(most, COST_STEP), after=after)
 
 
-def withdrawable(facts: Facts) -> Decimal:
+def withdrawable(view: View) -> Decimal:
     """Return the cash that can be paid out. Contracts keep their initial margin, and the limits on margin hold."""
-    portfolio, orders, listed = facts.portfolio, facts.orders, facts.book.instruments
-    equity, holdings = portfolio.equity(), [facts.holding(k) for k in range(len(listed))]
-    sizes = [multiply(orders.most(k), portfolio.unit(k)) for k in range(len(listed))]
+    portfolio, listed = view.portfolio, view.book.instruments
+    equity, holdings = view.equity(), [view.holding(k) for k in range(len(listed))]
+    sizes = [multiply(view.most(k), view.unit(k)) for k in range(len(listed))]
     contracts = [(k, size) for k, size in enumerate(sizes) if size and listed[k].kind != "spot"]
     if not contracts:
-        return min(portfolio.state.cash, equity)
-    free = available(portfolio.state.cash, holdings)
+        return min(portfolio.cash, equity)
+    free = available(portfolio.cash, holdings)
     for held, size in zip(holdings, sizes, strict=True):  # an entry may fill before its cancel arrives
         free = subtract(free, divide(subtract(size, magnitude(held.value)), held.instrument.leverage))
     amounts = [free, equity]
     for name, rate_of in (("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance)):
-        if most := facts.exact.get(name):
+        if most := view.risk.exact.get(name):
             used = total(multiply(size, rate_of(listed[k])) for k, size in contracts)
             amounts.append(subtract(equity, divide(multiply(used, HUNDRED), most)))
-    spare, at_risk = _cross_margin(facts, free, contracts)
-    return min(*amounts, subtract(spare, percent_of(at_risk, facts.exact.get("min_liquidation_distance_pct", ZERO))))
+    spare, at_risk = _cross_margin(view, free, contracts)
+    return min(
+        *amounts, subtract(spare, percent_of(at_risk, view.risk.exact.get("min_liquidation_distance_pct", ZERO)))
+    )
 
 
-def _cross_margin(facts: Facts, free: Decimal, sizes: Iterable[tuple[int, Decimal]]) -> tuple[Decimal, Decimal]:
+def _cross_margin(view: View, free: Decimal, sizes: Iterable[tuple[int, Decimal]]) -> tuple[Decimal, Decimal]:
     """Return the margin above maintenance, and what a move of 100 % against the cross positions would take of it."""
     spare, at_risk = free, ZERO
     for k, size in sizes:
-        if facts.holding(k).is_cross:
-            instrument, side = facts.book.instruments[k], -1 if facts.orders.open_on(k, -1) else 1
+        if view.holding(k).is_cross:
+            instrument, side = view.book.instruments[k], -1 if view.open_on(k, -1) else 1
             spare = add(spare, multiply(size, subtract(_initial(instrument), _maintenance(instrument))))
             at_risk = add(at_risk, multiply(size, _loss(instrument, side)))
     return spare, at_risk
@@ -219,39 +202,39 @@ def _pct(part: Decimal, whole: Decimal) -> Decimal | None:
 
 
 def _others(entry: Entry) -> Iterator[tuple[int, Decimal]]:
-    """Yield each other instrument and the largest notional that it may reach. Other listings must be flat anyway."""
-    orders, portfolio = entry.facts.orders, entry.facts.portfolio
-    for k in range(len(orders.listings)):
-        if k not in orders.listings[entry.index]:
-            yield k, multiply(orders.most(k), portfolio.unit(k))
+    """Yield each other active instrument and the largest notional that it may reach. Other listings must be flat."""
+    view = entry.view
+    for k in view.active():
+        if k not in view.listings[entry.index]:
+            yield k, multiply(view.most(k), view.unit(k))
 
 
 def _fee(entry: Entry, k: int) -> Decimal:
     """Return the taker fee of the `k`-th instrument per unit of notional."""
-    book = entry.facts.book
+    book = entry.view.book
     return divide(exact(book.venue.at(book.instruments[k].id).taker_bps), 10_000)
 
 
 def _fees_due(entry: Entry) -> Decimal:
     """Return the fees of the entries in flight, and of the exit if this entry reverses a position."""
-    closed = ZERO if entry.held else magnitude(entry.facts.holding(entry.index).value)
+    closed = ZERO if entry.held else magnitude(entry.view.holding(entry.index).value)
     return total(multiply(size, _fee(entry, k)) for k, size in (*_unfilled(entry), (entry.index, closed)))
 
 
 def _unfilled(entry: Entry) -> Iterator[tuple[int, Decimal]]:
     """Yield each instrument whose position stays, and the notional that its entries in flight may add."""
-    orders, portfolio = entry.facts.orders, entry.facts.portfolio
-    for k in range(len(orders.listings)):
+    view, portfolio = entry.view, entry.view.portfolio
+    for k in view.active():
         if k != entry.index or entry.held:
-            yield k, multiply(subtract(orders.most(k), magnitude(portfolio.quantity(k))), portfolio.unit(k))
+            yield k, multiply(subtract(view.most(k), magnitude(portfolio.quantity(k))), view.unit(k))
 
 
 def _free(entry: Entry) -> Decimal:
     """Return the cash that no position or entry in flight needs as payment or initial margin."""
-    portfolio, index = entry.facts.portfolio, entry.index
-    closed = ZERO if entry.held else multiply(portfolio.quantity(index), portfolio.unit(index))
-    cash, holdings = add(portfolio.state.cash, closed), []
+    view, portfolio, index = entry.view, entry.view.portfolio, entry.index
+    closed = ZERO if entry.held else multiply(portfolio.quantity(index), view.unit(index))
+    cash, holdings = add(portfolio.cash, closed), []
     for k, unfilled in _unfilled(entry):
-        holdings.append(entry.facts.holding(k))
+        holdings.append(entry.view.holding(k))
         cash = subtract(cash, divide(unfilled, holdings[-1].instrument.leverage))
     return available(cash, holdings)

@@ -2,44 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 
 from msgspec.structs import asdict, replace
 
-from quorum.agents.calendar import calendars
-from quorum.agents.own_risk.agent import OwnRisk
-from quorum.agents.risk.checks.entry import Entry, Facts, Standing
 from quorum.agents.risk.checks.prices import collar_price
-from quorum.agents.risk.checks.table import CHECKS, Reduces, Rejects
 from quorum.agents.rules.money import ZERO, add, divide, figure, multiply, plain, to_cent
 from quorum.agents.rules.order import SIGN
 from quorum.agents.rules.sizing import SIDE_OF, Bound, Denial, Sizing, cut_to_limits, level_on_tick
+from quorum.agents.state.entry import Entry, Reduces, Rejects
+from quorum.agents.state.view import View
 from quorum.schemas.events.decisions import Checked, TradeProposed
+
+OwnChecks = Callable[[int, Sizing, Decimal], list[Bound] | Denial]
+"""Returns what a risk file's checks make of an entry, given the time and the notional that the table allows."""
 
 
 class Checks:
     """The rows of the table that are on for a book under its present limits."""
 
-    def __init__(self, facts: Facts) -> None:
+    def __init__(self, view: View, table: Iterable[Rejects | Reduces]) -> None:
         """Select the rows. Build another when the limits change."""
-        self.facts, self._logs = facts, facts.limits.log_checks
-        self._calendars = calendars(facts.book)
-        facts.features.keeps_quotes = bool(facts.limits.collar_last_bps or facts.limits.collar_mid_bps)
-        rows = [row for row in CHECKS if row.only is None or row.only(facts.book)]
-        settings = asdict(facts.book.breakers) | asdict(facts.limits)
+        self._view, self._logs = view, view.risk.limits.log_checks
+        rows = [row for row in table if row.only is None or row.only(view.book)]
+        settings = asdict(view.book.breakers) | asdict(view.risk.limits)
         rows = [row for row in rows if settings.get(row.setting, True) not in (None, (), {})]
         self._rejecting = [row for row in rows if isinstance(row, Rejects)]
         self._reducing = [row for row in rows if isinstance(row, Reduces)]
 
     def admit(
-        self, terms: TradeProposed | Sizing, now: int, index: int, price: Decimal, standing: Standing
+        self, terms: TradeProposed | Sizing, now: int, index: int, price: Decimal, *, is_trial: bool = False
     ) -> Entry | Denial:
         """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
-        facts, side = self.facts, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
-        instrument, equity = facts.book.instruments[index], max(facts.portfolio.equity(), ZERO)
-        entry = Entry(facts, standing, terms, now, index, instrument, side, price, equity, self._calendars[index])
-        if quantity := facts.orders.open_on(index, side):
+        view, side = self._view, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
+        instrument, equity = view.book.instruments[index], max(view.equity(), ZERO)
+        entry = Entry(view, is_trial, terms, now, index, instrument, side, price, equity, view.calendars[index])
+        if quantity := view.open_on(index, side):
             entry.adds_to, entry.held = quantity, multiply(quantity, multiply(price, instrument.multiplier))
         failed: list[Checked] = []
         for row in self._rejecting:
@@ -60,13 +59,13 @@ class Checks:
         failed += _without_room(entry, self._bounds(entry)) if price else ()
         return replace(first, checks=tuple(dict.fromkeys(failed)))
 
-    def cut(self, entry: Entry, sizing: Sizing, notional: Decimal, own: OwnRisk | None) -> Denial | None:
+    def cut(self, entry: Entry, sizing: Sizing, notional: Decimal, own: OwnChecks | None) -> Denial | None:
         """Set an entry's size to what the table and the book's own rules leave of `notional`, or deny it."""
         instrument, bounds = entry.instrument, self._bounds(entry)
         unit = multiply(entry.price, instrument.multiplier)
         caps: list[Bound] = []
         if own and (allowed := min(sizing.wanted, *(bound.most for bound in bounds))) > ZERO:
-            answer = own.bounds(entry.now, sizing, allowed)
+            answer = own(entry.now, sizing, allowed)
             if isinstance(answer, Denial):
                 return answer
             caps = answer

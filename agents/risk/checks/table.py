@@ -6,32 +6,10 @@ A row is off, and costs nothing, if its setting under `risk` or `breakers` is em
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import NamedTuple
-
 from quorum.agents.risk.checks import conditions as c
 from quorum.agents.risk.checks import prices, room
-from quorum.agents.risk.checks.entry import Entry, Reading
-from quorum.agents.rules.sizing import Bound, Reason
+from quorum.agents.state.entry import Reduces, Rejects
 from quorum.schemas.book.book import Book
-
-
-class Rejects(NamedTuple):
-    """A check that no smaller size would pass. Its name is the reason of the rejection."""
-
-    name: Reason
-    setting: str
-    measure: Callable[[Entry], Reading | None]
-    only: Callable[[Book], object] | None = None
-
-
-class Reduces(NamedTuple):
-    """A check that cuts the size. If less than a lot or `min_notional` is left, the entry is "too small"."""
-
-    name: str
-    setting: str
-    measure: Callable[[Entry, str], Iterable[Bound]]
-    only: Callable[[Book], object] | None = None
 
 
 def _margined(book: Book) -> bool:
@@ -47,9 +25,6 @@ def _routed(book: Book) -> bool:
 
 
 CHECKS: tuple[Rejects | Reduces, ...] = (
-    # These two judge a signal once. Behind a reason that passes with time, the signal would get a second chance.
-    Rejects("similar trades lost", "rag.min_weighted_win_rate", c.similar_trades, lambda book: book.rag),
-    Rejects("losing pattern", "", c.losing_pattern, lambda book: book.lessons.is_on),
     Rejects("kill switch", "", c.killed),
     Rejects("paused", "", c.paused),
     Rejects("breaker", "", c.breaker),

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.agent import NEVER
+from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.running import continued, held_by
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
@@ -161,5 +161,6 @@ def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:
     assert held_by(scene.desk)[BTC].orders == 1
     book = replace(scene.desk.book, execution=ExecutionSettings(), instruments=scene.desk.book.instruments[::-1])
     desk = continued(scene.desk, book, NO_CODE)
-    assert only(ScheduleEnded, desk.follow([make_input(BookChanged, 2, "book", settings="")])).reason == "new settings"
-    assert (desk.orders.state.heading.tolist(), desk.orders.state.due) == ([0, 0], NEVER)
+    changed = make_input(BookChanged, 2, "book", settings="")
+    assert only(ScheduleEnded, desk.follow(changed, [changed])).reason == "new settings"
+    assert (desk.orders.state.sides, desk.orders.state.due) == ([0, 0], NEVER)

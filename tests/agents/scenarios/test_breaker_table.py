@@ -14,8 +14,8 @@ from typing import Any, NamedTuple, get_args
 import msgspec
 import pytest
 
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.pipeline import Desk
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
@@ -286,7 +286,7 @@ def test_close_ends_flat_despite_a_manual_position_and_a_fill_that_crosses_the_c
     first = only(OrderRequested, stage.send(bar(2, 95.0)))
     second = only(OrderRequested, stage.send(canceled(entry, 2), filled(entry, 100, "120", 2)))
     stage.send(filled(first, 95), filled(second, 100))
-    assert [stage.desk.portfolio.quantity(k) for k in (0, 1)] == [Decimal(0)] * 2
+    assert [stage.desk.portfolio.state.quantity(k) for k in (0, 1)] == [Decimal(0)] * 2
 
 
 def test_close_outlasts_its_reset_until_the_position_is_closed() -> None:
@@ -323,7 +323,10 @@ def test_a_cooldown_grants_no_second_daily_loss_but_a_new_drawdown() -> None:
     drawdown = staged("drawdown", resets={"drawdown": "cooldown"})
     for stage in (daily, drawdown):
         stage.send(clock(12), bar(13, 89.0))
-    assert (daily.desk.breakers.halts(0), drawdown.desk.breakers.halts(0)) == ("daily_loss", "")
+    assert (
+        daily.desk.view.open_breaker(0, "no_increase", "flat"),
+        drawdown.desk.view.open_breaker(0, "no_increase", "flat"),
+    ) == ("daily_loss", "")
 
 
 def test_a_frame_longer_than_the_look_ahead_equals_its_rows_one_by_one() -> None:

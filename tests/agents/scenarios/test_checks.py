@@ -10,9 +10,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from quorum.agents.risk.checks.table import CHECKS, Rejects
+from quorum.agents.memory.agent import MEMORY_CHECKS
+from quorum.agents.risk.checks.table import CHECKS
 from quorum.agents.rules.margin import Holding, cushion
 from quorum.agents.rules.sizing import proposed_again
+from quorum.agents.state.entry import Rejects
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
@@ -23,7 +25,7 @@ from tests.agents.answers import filled, proposal
 from tests.agents.builders import BTC, ETH, bar, clock, confirm, make_book, make_input, pause, quote, rules, trade
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.test_running import Stage
-from tests.agents.trading import LOOSE_LIMITS, orders_in, risk_of, set_position
+from tests.agents.trading import LOOSE_LIMITS, orders_in, set_position
 
 SOL, BTC_Y = "SOL/USDT@x", "BTC/USDT@y"
 CROSS = {"kind": "perpetual", "leverage": 10, "maintenance_margin_pct": 2.0}
@@ -242,7 +244,7 @@ def test_the_docs_have_the_table() -> None:
         (row.name, row.setting, proposed_again(row.name).name.lower().replace("_", " "))
         if isinstance(row, Rejects)
         else row.setting
-        for row in CHECKS
+        for row in (*MEMORY_CHECKS, *CHECKS)
     ]
 
 
@@ -352,7 +354,7 @@ def test_a_lower_bound_falls_only_as_far_as_the_book_allows(
     scene = scene_with({"min_cash_pct": 20, "may_fall_to": {} if permission is None else {"min_cash_pct": permission}})
     assert bool(only(AlertRaised, scene.send(rules(1, min_cash_pct=asked))).refuses) == (asked != in_force)
     scene.restart()
-    assert risk_of(scene).limits.min_cash_pct == in_force
+    assert scene.desk.view.risk.limits.min_cash_pct == in_force
 
 
 def test_a_command_turns_a_check_on_unless_it_needs_quotes() -> None:

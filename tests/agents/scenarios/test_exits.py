@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.exits.agent import NO_MORE_ADDS
+from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.own_rule import TARGET_KEPT
-from quorum.agents.pipeline import Desk
+from quorum.agents.strategy.exits import NO_MORE_ADDS
+from quorum.agents.strategy.rule import TARGET_KEPT
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings
@@ -255,7 +255,7 @@ def test_the_book_follows_its_rule(percents: list[float], low: float, orders: li
 def test_a_rule_that_wants_almost_nothing_keeps_the_smallest_position() -> None:
     position = Position({"follow_rule": True})
     position.trade_at(100, low=99.0, volume=1e-6)
-    assert 0 < position.desk.portfolio.quantity(0) < 1
+    assert 0 < position.desk.portfolio.state.quantity(0) < 1
 
 
 def test_a_declined_add_leaves_the_rules_position_open() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of

@@ -10,7 +10,10 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.desk import Desk
+from quorum.agents.memory.agent import situation_now
 from quorum.agents.memory.nearest import BLOCK, nearest
+from quorum.agents.memory.similar import similar
 from quorum.agents.memory.situation import DIMENSIONS
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
@@ -18,7 +21,7 @@ from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import FundingPaid
-from quorum.schemas.events.trades import TradeClosed, TradesRecalled
+from quorum.schemas.events.trades import Neighbour, TradeClosed, TradesRecalled
 from tests.agents.answers import filled, proposal, vote
 from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, make_input, news
 from tests.agents.scene import Scene, all_of, only
@@ -26,6 +29,10 @@ from tests.agents.trading import fill_all, orders_in, set_position, targets
 
 DAY = 1440
 WIN, LOSS, EVEN = 101.0, 99.0, 100.0
+
+
+def similar_now(desk: Desk, k: int, side: int, now: int) -> tuple[Neighbour, ...]:
+    return similar(desk.memory.state.history, situation_now(desk.view, k, side, now).vector, now, desk.memory.rag)
 
 
 def after(exits: Sequence[float], risk: dict[str, Any] | None = None, **rag: Any) -> Scene:
@@ -123,10 +130,10 @@ def test_a_trade_counts_once_its_last_part_has_filled_with_fees_and_funding() ->
     scene.send(make_input(FundingPaid, 3, BTC, amount=Decimal(13)))
     leave = orders_in(scene.send(proposal(4, "flat", WIN)))["exit"]
     scene.send(replace(filled(leave, WIN, "9"), id="out-9"))
-    assert not scene.desk.trades.similar_now(0, 1, at(4))
+    assert not similar_now(scene.desk, 0, 1, at(4))
     trade = only(TradeClosed, scene.send(filled(leave, WIN, "1")))
     assert (float(trade.pnl), trade.return_pct) == (-5, -0.5)
-    assert [each.situation for each in scene.desk.trades.closed] == [trade.situation]
+    assert [each.situation for each in scene.desk.memory.state.history] == [trade.situation]
 
 
 def test_a_confirmed_trade_keeps_the_situation_of_its_proposal() -> None:
@@ -141,14 +148,14 @@ def test_a_confirmed_trade_keeps_the_situation_of_its_proposal() -> None:
 def test_the_memory_survives_a_change_of_the_book() -> None:
     desk = after([WIN, WIN, WIN, LOSS]).desk
     book = replace(make_book([ETH, BTC]), rag=RagSettings(max_trades=3))
-    assert continued(desk, book, NO_CODE).trades.similar_now(1, 1, at(3)) == desk.trades.similar_now(0, 1, at(3))[:3]
+    assert similar_now(continued(desk, book, NO_CODE), 1, 1, at(3)) == similar_now(desk, 0, 1, at(3))[:3]
 
 
 def test_news_of_the_same_meaning_make_situations_closer() -> None:
     def vector(title: str) -> Any:
         scene = after([])
         scene.send(news(2, title))
-        return np.frombuffer(scene.desk.trades.situation_now(0, 1, at(3)).vector, np.int8).astype(int)
+        return np.frombuffer(situation_now(scene.desk.view, 0, 1, at(3)).vector, np.int8).astype(int)
 
     rates = vector("The central bank will discuss interest rates")
     same, other = vector("Fed meeting on monetary policy is due"), vector("Developers publish a wallet app for phones")

@@ -98,7 +98,7 @@ class Session:
 
     def bias(self) -> ConsensusReached | None:
         assert self.running.desk is not None
-        return self.running.desk.strategy.state.votes[0]
+        return self.running.desk.strategy.state.votes.get(BTC)
 
 
 def with_full_vote(book: Book | None = None) -> Session:

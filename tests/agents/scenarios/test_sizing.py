@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.memory.trades import Totals
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
+from quorum.agents.state.portfolio import Totals
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConfirmationRequested, ConsensusReached, TradeApproved, TradeRejected
@@ -102,7 +102,7 @@ def test_size(risk: dict[str, Any], bars: dict[str, Any], terms: dict[str, Any],
 )
 def test_kelly(wins: int, losses: int, win_pct: float, loss_pct: float, expected: str) -> None:
     scene = market(KELLY, 1)
-    scene.desk.trades.state.totals = Totals(
+    scene.desk.portfolio.state.totals = Totals(
         wins=wins, losses=losses, won_pct=wins * win_pct, lost_pct=losses * loss_pct
     )
     assert decided(scene, proposal(NOW, "long", 100.0)) == expected

@@ -63,7 +63,7 @@ class Played:
         self._log.close()
         (out / "book.json").write_bytes(encode(self._book))
         assert self._running.desk
-        self.profit: Decimal = self._running.desk.portfolio.equity() - self._book.cash
+        self.profit: Decimal = self._running.desk.view.equity() - self._book.cash
 
     def _clock(self, at: int) -> Event:
         return ClockTicked(id=market_id("btc", "clock", at), key="btc", occurred_at=at, observed_at=at)

@@ -158,7 +158,7 @@ def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> No
     run = Run(book, Settings(archive=ARCHIVE, out=tmp_path / "run", end_ns=gap.end, report=False))
     run.run(lambda _: None)
     assert run.engine
-    assert run.engine.desk.portfolio.equity() - book.cash == gap.backtest != 0
+    assert run.engine.desk.view.equity() - book.cash == gap.backtest != 0
     assert "not a live session" in refusal("compare", tmp_path / "run")
 
 
@@ -238,7 +238,7 @@ def test_code_in_the_folder_runs_only_if_the_user_names_it(tmp_path: Path) -> No
 
 def test_a_session_that_cannot_be_repeated_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as other_release:
-        other_release.setattr("quorum.agents.orders.MAX_ATTEMPTS", 0)
+        other_release.setattr("quorum.agents.orders.agent.MAX_ATTEMPTS", 0)
         Played(tmp_path, RULE, EVENTS, Planted())
     assert "does not repeat the session's orders" in quorum("compare", tmp_path).err
     (tmp_path / "log" / "orders.jsonl").write_bytes(b"")

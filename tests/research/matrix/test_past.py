@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from quorum.agents.pipeline import Desk
+from quorum.agents.desk import Desk
 from quorum.replay.past import Past
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.archive.sources import open_archive
@@ -40,9 +40,13 @@ def test_indicators_continue_from_the_rows_before_the_start(tmp_path: Path, code
     for start in (DAY, START):
         desk, predictor = Desk(book, REPLAY), predictor_of(book)
         assert Past(root, book, 0, start).warm(desk, predictor) == (start == START)
-        assert desk.rule is None or np.isnan(desk.rule.wanted(0).position)
+        assert desk.strategy.ahead is None or np.isnan(desk.strategy.ahead.wanted(0).position)
         [frame] = open_archive(root, book, start).frames()
         list(desk.apply_frame(frame, 1))
-        own = predictor.features.advance(frame)[-1, -1] if predictor else desk.rule and desk.rule.ahead.settled()
-        states.append((desk.features.state.rows, own))
+        own = (
+            predictor.features.advance(frame)[-1, -1]
+            if predictor
+            else desk.strategy.ahead and desk.strategy.ahead.settled()
+        )
+        states.append((desk.market.state.rows, own))
     np.testing.assert_equal(states[0], states[1])

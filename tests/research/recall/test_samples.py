@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from benchmarks.stubmodel import stub_model
-from quorum.agents.analysts import instruction_line
+from quorum.agents.voting.prompt import instruction_line
 from tests.replay.cassettes import bars, book, record
 
 

@@ -1,0 +1,369 @@
+"""All agents of one book, as one deterministic state machine.
+
+Nothing is decided here. The desk dispatches events as `agents.pipeline` says, and lets `agents.scan` skip the rows of
+market data that no agent waits for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Any
+
+import msgspec
+import numpy as np
+
+from quorum.agents.frame import Frame
+from quorum.agents.market.agent import Market
+from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, with_similar_trades
+from quorum.agents.orders.agent import Orders
+from quorum.agents.pipeline import ADAPT, HANDLERS, LAST, ONLY_IF, Handler
+from quorum.agents.portfolio import Portfolio
+from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.breakers import board, faults, losses, rolling
+from quorum.agents.risk.breakers.invariants import is_owners
+from quorum.agents.rollout.agent import Rollout, panel_of
+from quorum.agents.rules.kernels import Specialized
+from quorum.agents.rules.records import WAKES_STRATEGY
+from quorum.agents.rules.seen import SeenEntries, SeenFills
+from quorum.agents.rules.snapshot import NEVER, Moves
+from quorum.agents.scan.layout import UNBOUNDED, Arrays, NoteBuffer, Notes, Watch
+from quorum.agents.scan.marks import MarkedSpan
+from quorum.agents.scan.reach import Reach
+from quorum.agents.scan.rows import MAX_NOTES, apply_one_row, scan
+from quorum.agents.series.evaluate import NO_CODE, Runtime
+from quorum.agents.state.agent import Agent
+from quorum.agents.state.view import View
+from quorum.agents.strategy import exits, gap, rule
+from quorum.agents.strategy.agent import Strategy
+from quorum.agents.voting.agent import Voting
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.control import Command
+from quorum.schemas.events.decisions import PositionWanted
+from quorum.schemas.events.execution import Booking, OrderFilled
+from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
+
+MAX_ANSWERS = 10_000
+"""Maximum number of answers to one journal entry. More than this means that agents answer each other in a loop."""
+
+_Bound = tuple[Handler, Agent[Any]]
+
+
+class Saved(msgspec.Struct, frozen=True):
+    """A desk's snapshot: each agent's state by name, and the ids of the latest journal entries."""
+
+    agents: dict[str, bytes]
+    seen: list[str]
+    modules_off: list[str]
+    instruments: tuple[str, ...] = ()
+    """The book's instruments when the snapshot was taken, in the book's order."""
+    fills: SeenFills = msgspec.field(default_factory=SeenFills)
+    payments: SeenFills = msgspec.field(default_factory=SeenFills)
+    """Funding and adjustments. They are kept apart, so that hourly funding does not push out the fills."""
+
+
+class Desk:
+    """The state of a book, and how journal entries change it."""
+
+    def __init__(self, book: Book, runtime: Runtime = NO_CODE) -> None:
+        """Build the agents over one view. `runtime` runs the book's files."""
+        self.book, self.view = book, View(book)
+        view = self.view
+        if book.rollout.candidates:
+            view.panel = partial(panel_of, view)
+        self.market, self.portfolio, self.orders = Market(view), Portfolio(view), Orders(view)
+        self.voting = Voting(view, partial(with_similar_trades, view) if book.questions_depend_on_trades else None)
+        self.strategy, self.risk = Strategy(view, runtime), Risk(view, runtime, MEMORY_CHECKS)
+        self.memory, self.rollout = Memory(view), Rollout(view)
+        owners = self.market, self.voting, self.strategy, self.risk, self.orders, self.portfolio
+        self.agents: dict[str, Agent[Any]] = {agent.name: agent for agent in (*owners, self.memory, self.rollout)}
+        self._off = {module.__name__ for modules, is_on in ONLY_IF.items() if not is_on(book) for module in modules}
+        self._routes = {name: self._bound(handlers) for name, handlers in HANDLERS.items()}
+        self._last = self._bound(LAST)
+        self._has_market_handlers = any(kind.__name__ in self._routes for kind in MARKET_EVENTS)
+        """Whether the table has a row for market events. Each is then dispatched on its own, which is far slower."""
+        self._has_windows = rolling.__name__ not in self._off
+        self._seen, self._fills, self._payments = SeenEntries(), SeenFills(), SeenFills()
+        self.due = NEVER
+        """Time of the next clock tick that an agent needs, in ns."""
+        self.dispatch_due = NEVER
+        """Like `due`, without the ticks that only mark equity or start a day. A scan handles those."""
+        count = len(book.instruments)
+        self._room = NoteBuffer(np.zeros((MAX_NOTES, 2), np.int64), np.zeros((MAX_NOTES, count)))
+        self.notes = self._no_notes = self._noted(0)
+        """Clock ticks that the last scan handled between rows."""
+        self._reach = Reach()
+        self._no_venue = Watch(np.full(count, NEVER), np.full((count, 4), UNBOUNDED))
+        self._every_row = Watch(np.zeros(count, np.int64), np.full((count, 4), UNBOUNDED))
+        self._gather()
+
+    def _bound(self, handlers: Iterable[Callable[..., Any]]) -> list[_Bound]:
+        """Return the handlers that are on, each with the agent whose package it is in."""
+        on = (each for each in handlers if each.__module__ not in self._off)
+        return [(each, self.agents[each.__module__.split(".")[2]]) for each in on]
+
+    def _gather(self) -> None:
+        """Collect what the scan and the clock read, after the states have been replaced or adapted."""
+        view, breakers = self.view, self.risk.state.breakers
+        self._arrays = Arrays(
+            rows=view.market.rows,
+            seen=view.market.seen,
+            settings=self.market.settings,
+            wake=self.strategy.wake,
+            ema_bars=self.strategy.ema_bars,
+            prices=view.market.prices,
+            marks=breakers.marks,
+            limits=np.array(self.risk.loss_limits, np.float64),
+            tripped=breakers.open_until,
+            exposures=view.portfolio.exposures,
+        )
+        self._scan_rows, self._apply_row = Specialized(scan), Specialized(apply_one_row)
+        off = self._modules_off()
+        states = [agent.state for agent in self.agents.values()]
+        states += [part for state in states for name, part in state.parts().items() if name not in off]
+        self._timed = tuple(state for state in states if state is not view.portfolio and state is not breakers)
+        view.changed.update(view.index_of.values())
+        gap.set_wake(self.strategy, None)
+        view.changed.clear()
+        self._look_ahead()
+
+    def _modules_off(self) -> list[str]:
+        return sorted(name.rpartition(".")[2] for name in self._off)
+
+    # Journal entries
+
+    def apply(self, event: Event) -> list[Event]:
+        """Apply a journal event and return all events that follow from it, in the order in which they were emitted.
+
+        Duplicates are ignored. Raises StoppedError if an agent fails. The state is then unusable, and the host must
+        stop the book rather than skip the event.
+        """
+        if type(event) in MARKET_EVENTS:
+            return self.apply_row(Frame.of_events([event], self.view.instruments), 0, event.seq)
+        if not self._seen.add(event):
+            return []
+        if isinstance(event, Booking):
+            seen = self._fills if type(event) is OrderFilled else self._payments
+            if event.id in seen.booked:
+                return []
+            if event.occurred_at <= seen.forgotten_at and not (
+                type(event) is OrderFilled and self.orders.state.known(event.order)
+            ):
+                return self.follow(event, faults.on_forgotten_fill(self.risk, event))
+            seen.add(event)
+            if type(event) is OrderFilled and is_owners(
+                event, self.portfolio.state.quantity(self.view.index_of[event.key])
+            ):
+                return self.follow(event, faults.on_owners_fill(self.risk, event))
+        refused = self.risk.refuse(event) if isinstance(event, Command) else None
+        return self.follow(event, self.handle(event) if refused is None else [refused])
+
+    def handle(self, event: Event) -> list[Event]:
+        """Pass an event to every handler of its type, and return their answers."""
+        return _call(self._routes.get(type(event).__name__, ()), event)
+
+    def follow(self, entry: Event, answers: list[Event]) -> list[Event]:
+        """Finish a journal entry that has these first answers, and return all events that follow from it."""
+        return self._finish(entry, self._dispatch(answers) if answers else answers)
+
+    def _finish(self, entry: Event, emitted: list[Event]) -> list[Event]:
+        if self.view.changed:
+            for step in self._last:
+                if answers := _call((step,), entry):
+                    emitted += self._dispatch(answers)
+            self.view.changed.clear()
+        if emitted:
+            for agent in self.agents.values():
+                agent.answered.clear()
+        self._look_ahead()
+        return emitted
+
+    def _dispatch(self, answers: list[Event]) -> list[Event]:
+        """Dispatch each answer, and everything that follows from it, before the next answer to the same event.
+
+        If one event leads to two proposals, the second is therefore sized after the first has been approved.
+        """
+        emitted: list[Event] = []
+        pending, routes = answers[::-1], self._routes
+        while pending:
+            event = pending.pop()
+            emitted.append(event)
+            if (handlers := routes.get(type(event).__name__)) and (answers := _call(handlers, event)):
+                pending += answers[::-1]
+            if len(emitted) > MAX_ANSWERS:
+                loop = f"over {MAX_ANSWERS:,} answers to one journal entry: agents answer each other for ever"
+                raise StoppedError("desk", emitted[0].cause, emitted[0].seq, loop)
+        return emitted
+
+    def _look_ahead(self) -> None:
+        due = NEVER
+        for state in self._timed:
+            if state.due < due:  # noqa: PLR1730 # `min` would cost more than all the rest
+                due = state.due
+        breakers = self.risk.state.breakers
+        self.dispatch_due = min(due, breakers.due) if breakers.day_at == NEVER else due
+        self.due = min(due, breakers.due, self.portfolio.state.due)
+
+    # Market data, in frames
+
+    def scan(self, frame: Frame, lo: int, hi: int) -> int:
+        """Apply rows from `lo` on until an agent has to answer one. Return its index, or `hi` if there is none.
+
+        The state is the same, bit for bit, as if each row had been dispatched on its own. The returned row is not
+        applied.
+        """
+        return self._scan(frame, lo, hi, NEVER, self._no_venue, NEVER, NEVER)
+
+    def scan_and_note(self, frame: Frame, lo: int, hi: int, until: int, watch: Watch) -> int:
+        """Like `scan`, for a host that runs a venue and writes the clock's journal entries itself.
+
+        The scan also stops at a row observed at `until` or later, and at a row that may affect the venue's working
+        orders. It handles the clock ticks that only mark equity, or start a day with that mark, so `until` must not be
+        later than just after `dispatch_due`.
+
+        `notes` lists the ticks that were handled, and the host must call `mark` before the next call. After MAX_NOTES
+        ticks, a scan may stop before a row that needs no answer.
+        """
+        return self._scan(frame, lo, hi, until, watch, self.portfolio.state.due, self.risk.state.breakers.day_at)
+
+    def _scan(self, frame: Frame, lo: int, hi: int, until: int, watch: Watch, mark_at: int, day_at: int) -> int:
+        if self._has_market_handlers:
+            watch = self._every_row
+        timers = mark_at, self.portfolio.every, day_at
+        strategy, managed = self.strategy, self.strategy.state.exits
+        ahead = None if strategy.state.rule.has_failed else strategy.ahead
+        answered = rule.next_row(strategy, frame, lo) if ahead else hi
+        if managed.positions:
+            answered = min(answered, self._reach.next_row(frame, lo, managed.levels))
+        if self._has_windows:
+            end = lo + int(frame.observed_at[lo:hi].searchsorted(until))  # rows beyond it would be measured in vain
+            answered = rolling.next_row(self.risk, frame, lo, min(end, answered))
+        cash, span = self.portfolio.state.cash_float, (lo, hi, until, answered)
+        stop, noted = self._scan_rows.call(frame.columns, self._arrays, cash, watch, span, timers, self._room)
+        self.market.note_rows(frame, lo, stop)
+        if self.voting.measured:
+            self.voting.excursions.queue(frame, lo, stop)
+        if ahead:
+            ahead.advance(stop)
+        if self._has_windows:
+            rolling.pass_rows(self.risk, frame, lo, stop)
+        self.notes = self._noted(noted) if noted else self._no_notes
+        if noted and self.notes.times[-1] >= day_at:
+            board.begin_day(self.risk, self.notes.times[-1])
+        return stop
+
+    def _noted(self, count: int) -> Notes:
+        """Return the first `count` notes."""
+        rows, times = self._room.ticks[:count].T.tolist()
+        return Notes(rows, times, self._room.prices[:count].copy())
+
+    def mark(self, seqs: list[int]) -> MarkedSpan:
+        """Apply the ticks that the last scan noted, at least one. `seqs` are their positions in the journal."""
+        _, times, prices = self.notes
+        span = MarkedSpan(self.portfolio.mark(times[-1]), times, seqs, prices)
+        self._seen.add_skipped(span)
+        self._look_ahead()
+        return span
+
+    def apply_frame(self, frame: Frame, seq: int) -> Iterator[Event]:
+        """Apply a whole frame, whose first row is journal entry `seq`, and yield all events that follow, row by row."""
+        lo, hi = 0, len(frame)
+        while lo < hi:
+            stop = self.scan(frame, lo, hi)
+            if stop < hi:
+                yield from self.apply_row(frame, stop, seq + stop)
+            lo = stop + 1
+
+    def apply_row(self, frame: Frame, row: int, seq: int) -> list[Event]:
+        """Apply one row, which is journal entry `seq`, and return all events that follow from it.
+
+        Strategy and breakers are both called before any answer is dispatched, so risk already knows of a breaker that
+        trips here. Positions that are still wanted after that are managed last.
+        """
+        strategy, risk, managed = self.strategy, self.risk, self.strategy.state.exits
+        self.market.note_rows(frame, row, row + 1)
+        if self.voting.measured:
+            self.voting.excursions.queue(frame, row, row + 1)
+        bits, equity = self._apply_row.call(frame.columns, self._arrays, self.portfolio.state.cash_float, row)
+        has_answer = False
+        if strategy.ahead and not strategy.state.rule.has_failed:
+            has_answer = rule.next_row(strategy, frame, row) == row
+            strategy.ahead.advance(row + 1)
+        trips = self._has_windows and rolling.advance(risk, frame, row, row + 1)
+        if not (bits or has_answer or trips or self._has_market_handlers or self._reaches(frame, row)):
+            return []
+        event, k, agent = frame.event(row, self.book.name, seq), frame.instrument.item(row), strategy.name
+        self._keep_ids_apart(k, event)
+        try:
+            answers = rule.answer(strategy, event) if has_answer else []
+            if bits & WAKES_STRATEGY and not (answers and any(_is_turn(each, event.key) for each in answers)):
+                answers += gap.on_bar(strategy, k, event)
+            agent = risk.name
+            if bits & ~WAKES_STRATEGY:
+                answers += losses.on_row(risk, k, event, bits, equity)
+            if trips:
+                answers += rolling.on_row(risk, event)
+        except Exception as error:
+            raise _stopped(agent, event, error) from error
+        emitted = self._dispatch(answers + self.handle(event) if self._has_market_handlers else answers)
+        if managed.positions and ((has_price := self._reaches(frame, row)) or has_answer):
+            emitted += self._dispatch(_call([(partial(exits.answer, has_price=has_price), strategy)], event))
+        return self._finish(event, emitted)
+
+    def _keep_ids_apart(self, k: int, event: Event) -> None:
+        """Give the answers to a repeated bar ids that no answer to the first one can have."""
+        if type(event) is BarClosed and self.market.is_repeated(k, event):
+            for agent in self.agents.values():
+                agent.answered[event.id] = event.seq * MAX_ANSWERS
+
+    def _reaches(self, frame: Frame, row: int) -> bool:
+        """Return whether a row's price calls for something to be done with an open position."""
+        managed = self.strategy.state.exits
+        return bool(managed.positions) and self._reach.next_row(frame, row, managed.levels) == row
+
+    # Snapshots
+
+    def snapshot(self) -> bytes:
+        """Encode the whole state. Equal states encode to equal bytes."""
+        agents = {name: agent.snapshot() for name, agent in self.agents.items()}
+        seen, instruments = self._seen.newest(), self.view.instruments
+        return msgspec.msgpack.encode(
+            Saved(agents, seen, self._modules_off(), instruments, self._fills, self._payments)
+        )
+
+    def restore(self, data: bytes) -> None:
+        """Restore a snapshot. The book may have had other instruments or other settings when it was taken."""
+        saved = msgspec.msgpack.decode(data, type=Saved)
+        moves, off = Moves(saved.instruments, self.view.instruments), {*saved.modules_off, *self._modules_off()}
+        for name, agent in self.agents.items():
+            agent.restore(saved.agents[name], moves, off)
+        self._seen, self._fills, self._payments = SeenEntries(saved.seen), saved.fills, saved.payments
+        self._gather()
+
+    def adapt(self, before: Book) -> None:
+        """Adjust a state that was saved under the settings `before` to the current settings."""
+        for adapt, agent in self._bound(ADAPT):
+            adapt(agent, before)
+        self._gather()
+
+
+def _call(handlers: Iterable[_Bound], event: Event) -> list[Event]:
+    answers: list[Event] = []
+    for handler, agent in handlers:
+        try:
+            emitted = handler(agent, event)
+            if emitted:
+                answers += emitted
+        except Exception as error:
+            raise _stopped(agent.name, event, error) from error
+    return answers
+
+
+def _is_turn(answer: Event, instrument: str) -> bool:
+    return type(answer) is PositionWanted and answer.instrument == instrument
+
+
+def _stopped(agent: str, event: Event, error: Exception) -> StoppedError:
+    return StoppedError(agent, f"{type(event).__name__} {event.id}", event.seq, f"{type(error).__name__}: {error}")

@@ -1,1 +1,0 @@
-"""How an approved entry is sent as child orders. See docs/orders.md."""

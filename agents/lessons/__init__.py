@@ -1,1 +1,0 @@
-"""Learns from closed trades which entries to refuse."""

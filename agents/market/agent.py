@@ -1,0 +1,127 @@
+"""Maintains incremental indicators per instrument, and the tone of vetted texts.
+
+`agents.rules.indicators.step` updates all indicators, row by row, in the desk's scan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import numpy as np
+
+from quorum.agents.frame import QUOTE, Floats, Frame
+from quorum.agents.rules.indicators import learn
+from quorum.agents.rules.records import BARS, BUCKET, CLOSED, COLUMNS, PRICE, Settings
+from quorum.agents.state.agent import Agent
+from quorum.agents.state.market import IngestionState, MarketState, Quote, Tone, bars_needed
+from quorum.agents.state.view import View
+from quorum.agents.text.disguise import skeleton
+from quorum.agents.text.table import table
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book, FeatureSettings
+from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.decisions import NewsVetted
+from quorum.schemas.events.market import BarClosed
+
+MAX_TEXTS = 512
+
+
+class Market(Agent[MarketState]):
+    """Owns what is known of the market."""
+
+    name = "market"
+
+    def __init__(self, view: View) -> None:
+        """Start without any bars or texts."""
+        n, text = len(view.instruments), view.book.text
+        seen = np.zeros((n, 5), np.int64)
+        super().__init__(
+            view, MarketState(rows=_unseen(n), seen=seen, quotes=[None] * n, ingestion=IngestionState(seen={}))
+        )
+        self.settings = _settings(view.book.features)
+        self.sources = frozenset(source.casefold() for source in text.sources)
+        self.source_skeletons = frozenset(skeleton(source) for source in text.sources)
+        self.compares = bool(text.similar_pct or text.second_source_wait_min or text.meaning_pct)
+        """Whether texts are compared by more than their words."""
+        self.reads_gists = bool(text.meaning_pct) or (self.compares and text.compare_facts)
+        if self.reads_gists:
+            table()  # a damaged table stops the book at its start, not at the first text
+
+    def adapt(self, before: Book) -> None:
+        """Keep the prices, but reset the indicators if the bar length has changed."""
+        if before.features.bar_s != self.book.features.bar_s:
+            prices = self.state.rows[:, PRICE].copy()
+            self.state.rows[:] = _unseen(len(prices))
+            self.state.rows[:, PRICE] = prices
+
+    def note_rows(self, frame: Frame, lo: int, hi: int) -> None:
+        """Record the ids of the last events in rows [lo, hi), which have been applied, and the last quotes."""
+        ids, limits = self.state.ids, self.view.risk.limits
+        if limits.collar_last_bps or limits.collar_mid_bps:
+            rows = lo + np.flatnonzero(frame.kind[lo:hi] == QUOTE)
+            for k, i in dict(zip(frame.instrument[rows].tolist(), rows.tolist(), strict=True)).items():
+                self.state.quotes[k] = Quote(
+                    frame.values.item(i, 0), frame.values.item(i, 1), frame.occurred_at.item(i)
+                )
+        if frame.ids or ids:
+            for k, i in dict(zip(frame.instrument[lo:hi].tolist(), range(lo, hi), strict=True)).items():
+                if frame.ids and frame.ids[i]:
+                    ids[frame.instruments[k]] = frame.ids[i]
+                else:
+                    ids.pop(frame.instruments[k], None)
+
+    def is_repeated(self, k: int, bar: BarClosed) -> bool:
+        """Return whether a bar that was just applied has the book's length but closed none, so its id may be old."""
+        return not self.state.rows.item(k, CLOSED) and bar.interval_ns == self.book.features.bar_s * NS_PER_S
+
+    def snapshot(self) -> bytes:
+        """Encode the state. The order of `ids` depends on where frames were cut, so they are sorted."""
+        self.state.ids = {name: id for name, id in sorted(self.state.ids.items()) if name in self.index_of}
+        return super().snapshot()
+
+    def on_news_vetted(self, event: NewsVetted) -> Iterable[Event]:
+        """Add the text's tone to the window."""
+        tones, settings = self.state.tones, self.book.text
+        weight = settings.source_weights.get(event.source.casefold(), 1.0)
+        tones.append(Tone(event.observed_at, event.key, event.sentiment, weight))
+        oldest = event.observed_at - settings.window_min * NS_PER_MIN
+        while tones and (tones[0].observed_at < oldest or len(tones) > MAX_TEXTS):
+            tones.pop(0)
+        return ()
+
+    def on_history_given(self, event: HistoryGiven) -> Iterable[Event]:
+        """Start the indicators from historical bars, unless the instrument already has as many, or enough."""
+        k = self.index_of.get(event.instrument)
+        if k is None or event.interval_ns != self.book.features.bar_s * NS_PER_S:
+            return ()
+        if self.state.rows[k, BARS] < min(len(event.bars), bars_needed(self.book)):
+            bars = np.array([(bar.high, bar.low, bar.close) for bar in event.bars], np.float64)
+            learn(self.state.rows, k, bars, self.settings)
+            self.view.changed.add(k)
+        return ()
+
+    def bars_needed(self) -> int:
+        """Return how many more bars the rule needs on the instrument that has the fewest."""
+        return max(0, bars_needed(self.book) - int(self.state.rows[:, BARS].min()))
+
+
+def _unseen(count: int) -> Floats:
+    """Return the initial rows of `count` instruments."""
+    rows = np.zeros((count, COLUMNS))
+    rows[:, BUCKET] = -1.0
+    return rows
+
+
+def _settings(settings: FeatureSettings) -> Floats:
+    return np.array(
+        Settings(
+            alpha_fast=2.0 / (settings.ema_fast + 1),
+            alpha_slow=2.0 / (settings.ema_slow + 1),
+            rsi_bars=settings.rsi,
+            atr_bars=settings.atr,
+            decay=settings.volatility_decay,
+            interval_ns=settings.bar_s * NS_PER_S,
+            regime_bars=settings.regime_bars,
+        ),
+        np.float64,
+    )

@@ -1,0 +1,1 @@
+"""Turns approvals into orders, protects positions, and follows each order to its end. See docs/orders.md."""

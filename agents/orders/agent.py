@@ -1,0 +1,194 @@
+"""The owner of the working orders: how an order is requested, protected and canceled."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from decimal import Decimal
+
+from quorum.agents.rules.money import ZERO, add, plain
+from quorum.agents.rules.order import MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, Levels, Order
+from quorum.agents.rules.snapshot import NEVER, Moves
+from quorum.agents.state.agent import Agent
+from quorum.agents.state.orders import OrdersState, Schedule
+from quorum.agents.state.view import View
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.decisions import ScheduleEnded, TradeApproved
+from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole, OrderType, Side
+
+_ORDER_TYPE: dict[OrderRole, OrderType] = {"entry": "market", "exit": "market", "stop": "stop", "target": "take_profit"}
+
+
+class Orders(Agent[OrdersState]):
+    """Requests, protects and cancels orders."""
+
+    name = "orders"
+
+    def __init__(self, view: View) -> None:
+        """Start without orders."""
+        super().__init__(view, OrdersState(sides=[0] * len(view.instruments), done=OrderedDict()))
+
+    def restored(self, moves: Moves) -> None:
+        """Keep the finished orders in a map that is quick to drop its oldest key."""
+        self.state.done = OrderedDict(self.state.done)
+
+    def adapt(self, before: Book) -> None:
+        """Round stops and targets that may be requested again to the current tick sizes, or the venue rejects them."""
+        ticks = {instrument.id: instrument.tick_size for instrument in before.instruments}
+        for order in (*self.state.working.values(), *self.state.done.values()):
+            instrument = self.book.instruments[order.index]
+            if order.protection and ticks[instrument.id] != instrument.tick_size:
+                order.protection = {
+                    role: levels.on_tick(instrument.tick_size, SIGN[order.side] * (1 if role == "target" else -1))
+                    for role, levels in order.protection.items()
+                }
+
+    def enter(self, cause: Event, terms: TradeApproved, part_of: Decimal = ZERO) -> list[Event]:
+        """Request a stop, a target and their entry."""
+        order = Order(
+            index=self.index_of[terms.instrument],
+            role="entry",
+            side=terms.side,
+            quantity=terms.quantity,
+            approval=terms.id,
+            part_of=add(terms.adds_to, part_of or terms.quantity) if terms.adds_to else part_of,
+            adds=bool(terms.adds_to),
+            post_only=terms.limit_price is not None and self.book.execution.style in ("post_only", "chase"),
+        )
+        levels: tuple[tuple[OrderRole, Levels], ...] = (
+            ("stop", Levels(terms.stop_price, terms.stop_distance)),
+            ("target", Levels(terms.target_price, terms.target_distance)),
+        )
+        order.protection = {role: at for role, at in levels if at.price is not None or at.distance is not None}
+        entry = self.request(cause, order, approval=terms)
+        return [*self.protect(cause, entry.id, order), entry]  # stop first: no reader sees an unprotected entry
+
+    def protect(self, cause: Event, entry_id: str, entry: Order) -> list[Event]:
+        """Request the stop and the target of an entry, except those that are working and not being canceled."""
+        answers: list[Event] = []
+        for role, levels in entry.protection.items():
+            if self.protection_of(entry_id, role):
+                continue
+            attempts = entry.attempts.get(role, 0)
+            entry.attempts = entry.attempts | {role: min(attempts, MAX_ATTEMPTS) + 1}
+            if attempts < MAX_ATTEMPTS:
+                order = Order(
+                    index=entry.index,
+                    role=role,
+                    side=OTHER[entry.side],
+                    quantity=entry.quantity,
+                    approval=entry.approval,
+                    protects=entry_id,
+                    exit_kind=levels.kind,
+                )
+                answers.append(self.request(cause, order, levels))
+            elif role == "stop" and entry_id not in self.state.unprotected:
+                self.state.unprotected.append(entry_id)
+        return answers
+
+    def request(
+        self, cause: Event, order: Order, levels: Levels | None = None, approval: TradeApproved | None = None
+    ) -> OrderRequested:
+        """Request an order. `approval` is given only for an entry, and limits its notional and its lifetime."""
+        key, role = self.book.instruments[order.index].id, order.role
+        limit = (approval.limit_price or approval.collar_price) if approval else None
+        draft = OrderRequested(
+            id="",
+            key=key,
+            occurred_at=0,
+            observed_at=0,
+            instrument=key,
+            side=order.side,
+            order_type=_ORDER_TYPE[role] if limit is None else "limit",
+            quantity=plain(order.quantity),
+            role=role,
+            approval=order.approval,
+            limit_price=limit,
+            trigger_price=levels.price if levels else None,
+            trigger_distance=levels.distance if levels else None,
+            protects=order.protects,
+            max_notional=approval.max_notional if approval else None,
+            reduce_only=role != "entry",
+            place_by=approval.place_by if approval else 0,
+            expires_at=approval.expires_at if approval else 0,
+            post_only=order.post_only,
+            replaces=order.replaces,
+            exit_kind=order.exit_kind,
+        )
+        request = self.derive(draft, cause)
+        self.state.working[request.id] = self.state.working_in.setdefault(order.index, {})[request.id] = order
+        if role not in PROTECTIVE:
+            self.update_side(order.index, self.view.portfolio.quantity(order.index))
+        return request
+
+    def cancel_entries(self, cause: Event, reason: str, index: int | None, side: Side | None = None) -> list[Event]:
+        """Cancel the entries that are still filling, and end their schedules. None is every instrument or side."""
+        state, answers = self.state, list[Event]()
+        for order_id, order in (state.working if index is None else state.working_in.get(index, {})).items():
+            if order.role == "entry" and not order.canceling and side in (None, order.side):
+                answers.append(self.cancel(cause, order_id, order, reason))
+                self.update_side(order.index, self.view.portfolio.quantity(order.index))
+        for approval, schedule in list(state.schedules.items()):
+            if index in (None, schedule.index) and side in (None, schedule.terms.side):
+                key, filled = schedule.terms.instrument, plain(schedule.filled)
+                del state.schedules[approval]
+                self.update_side(schedule.index, self.view.portfolio.quantity(schedule.index))
+                self.time_schedules()
+                answers.append(
+                    self.emit(
+                        ScheduleEnded, cause, key, instrument=key, approval=approval, filled=filled, reason=reason
+                    )
+                )
+        return answers
+
+    def cancel(self, cause: Event, order_id: str, order: Order, reason: str) -> Event:
+        """Ask the venue to cancel an order."""
+        order.canceling = True
+        key = self.book.instruments[order.index].id
+        draft = CancelRequested(
+            id="", key=key, occurred_at=0, observed_at=0, instrument=key, order=order_id, reason=reason
+        )
+        return self.derive(draft, cause)
+
+    def update_side(self, index: int, held: Decimal) -> None:
+        """Update `sides` for a position of `held`. The first listing of a routed symbol takes any listing's side."""
+        sides, listings = self.state.sides, self.listings[index]
+        self.view.changed.update(listings)
+        sides[index] = self._expected_side(index, held)
+        if len(listings) > 1:
+            listed = (self._expected_side(k, held if k == index else self.view.portfolio.quantity(k)) for k in listings)
+            sides[listings[0]] = next(filter(None, listed), 0)
+
+    def _expected_side(self, index: int, held: Decimal) -> int:
+        """Return the side of the last entry under way, or else that of the position unless an exit closes it."""
+        entered, kept = 0, (held > ZERO) - (held < ZERO)
+        for order in self.state.under_way(index):
+            if order.role == "entry" and not order.canceling:
+                entered = SIGN[order.side]
+            elif order.closes_all:
+                kept = 0
+        return entered or kept
+
+    def protection_of(self, entry_id: str, role: OrderRole) -> dict[str, Order]:
+        """Return the stops, or the targets, of an entry that are working and not being canceled."""
+        entry = self.state.known(entry_id)
+        working = self.state.working_in.get(entry.index, {}) if entry else {}
+        return {
+            order_id: order
+            for order_id, order in working.items()
+            if order.protects == entry_id and order.role == role and not order.canceling
+        }
+
+    def start_of(self, schedule: Schedule, step: int) -> int:
+        """Return when a step of a schedule begins, in ns."""
+        return min(schedule.terms.observed_at + step * self.step_ns, NEVER)
+
+    @property
+    def step_ns(self) -> int:
+        """Interval between the steps of a schedule."""
+        return (self.book.execution.interval_s or self.book.features.bar_s) * NS_PER_S
+
+    def time_schedules(self) -> None:
+        """Ask for a clock tick at the next step of any schedule."""
+        running = (each for each in self.state.schedules.values() if each.step < self.book.execution.steps)
+        self.state.due = min((self.start_of(each, each.step + 1) for each in running), default=NEVER)

@@ -1,0 +1,359 @@
+"""Turns approvals into orders, and follows each order through one table of states, `rules.order.TRANSITIONS`.
+
+An entry is sent with its stop and its target, which become active on its first fill and rest until the position is
+closed, even while an exit is working. An entry that is still filling is canceled when a breaker trips, an operator
+pauses the book or changes its limits, or another side is called for.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from typing import cast
+
+import msgspec
+
+from quorum.agents.orders.agent import Orders
+from quorum.agents.rules.commands import TOO_OLD, is_old
+from quorum.agents.rules.money import ZERO, add, magnitude, multiply, percent_of, subtract, total
+from quorum.agents.rules.order import (
+    DONE,
+    MAX_ATTEMPTS,
+    OTHER,
+    PROTECTIVE,
+    SIGN,
+    TOO_SMALL_ALONE,
+    TRANSITIONS,
+    Levels,
+    Order,
+)
+from quorum.agents.rules.position import sign
+from quorum.agents.rules.sizing import limits_with
+from quorum.schemas.base import Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import (
+    BookPaused,
+    BookResumed,
+    KillSwitchPulled,
+    RulesChanged,
+    TradeWithdrawn,
+    WriteOffRequested,
+)
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
+from quorum.schemas.events.execution import (
+    PARTIAL_EXITS,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    ReleaseRequested,
+    forced_by,
+)
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised
+
+MAX_DONE = 256
+"""Number of finished orders that are remembered for late events, and one more for each working order."""
+
+
+# Requests
+
+
+def on_trade_approved(orders: Orders, event: TradeApproved) -> list[Event]:
+    """Request an entry with stop and target, or request an exit and cancel the entries on the side that it closes.
+
+    An exit leaves out what a schedule has never sent. An entry that has a style is left to `schedules`.
+    """
+    if not event.reduce_only:
+        return [] if event.style else orders.enter(event, event)
+    index, quantity, had_schedules = orders.index_of[event.instrument], event.quantity, bool(orders.state.schedules)
+    answers = orders.cancel_entries(event, "another side is called for", index, OTHER[event.side])
+    if had_schedules and not (quantity := min(quantity, orders.view.at_stake(index, -SIGN[event.side]))):
+        return answers
+    order = Order(
+        index=index, role="exit", side=event.side, quantity=quantity, approval=event.id, exit_kind=event.exit_kind
+    )
+    return [*answers, orders.request(event, order)]
+
+
+def on_write_off_requested(orders: Orders, event: WriteOffRequested) -> Iterable[Event]:
+    """Ask the executor to let go of a position. The book holds it until the executor has booked that."""
+    key, k = event.instrument, orders.index_of.get(event.instrument)
+    if k is None:
+        return (orders.refusal(event, f"the book does not trade {key}; it trades {', '.join(orders.index_of)}"),)
+    if not orders.book.accounts:
+        return (orders.refusal(event, f"the book trades on paper; send one more price of {key} to close it there"),)
+    if is_old(event):  # it could hit a position that was opened since
+        return (orders.refusal(event, f"nothing was written off: {TOO_OLD}"),)
+    release = orders.emit(ReleaseRequested, event, key, instrument=key, price=event.price)
+    return (*orders.cancel_entries(event, "written off", k), release)
+
+
+def on_book_resumed(orders: Orders, event: BookResumed) -> Iterator[Event]:
+    """Request the stops that were given up, with a new count of attempts."""
+    entries, orders.state.unprotected = orders.state.unprotected, []
+    for entry_id in entries:
+        if entry := orders.state.known(entry_id):
+            entry.attempts = entry.attempts | {"stop": 0}
+            yield from orders.protect(event, entry_id, entry)
+
+
+# Cancels
+
+
+def on_breaker_tripped(orders: Orders, event: BreakerTripped) -> list[Event]:
+    """Cancel entries that are still filling, on the instrument of the breaker or on all, unless it only alerts."""
+    if event.action == "alert":
+        return []
+    return orders.cancel_entries(event, f"breaker {event.rule}", orders.index_of.get(event.key))
+
+
+def on_halted(orders: Orders, event: BookPaused | KillSwitchPulled) -> list[Event]:
+    """Cancel all entries that are still filling."""
+    return orders.cancel_entries(event, "paused" if type(event) is BookPaused else "kill switch", None)
+
+
+def on_rules_changed(orders: Orders, event: RulesChanged) -> list[Event]:
+    """Cancel all entries that are still filling, so that they are sized under the new limits.
+
+    Limits that risk refuses change nothing.
+    """
+    try:
+        limits_with(orders.book.risk, event.changes)
+    except msgspec.ValidationError:
+        return []
+    return orders.cancel_entries(event, "new limits", None)
+
+
+def on_book_changed(orders: Orders, event: BookChanged) -> list[Event]:
+    """Cancel all entries that are still filling, so that they are sized under the new settings."""
+    return orders.cancel_entries(event, "new settings", None)
+
+
+def on_trade_withdrawn(orders: Orders, event: TradeWithdrawn) -> list[Event]:
+    """Cancel the entry of a manual trade. No other entry can be working on its instrument."""
+    names = [name for name, trade in orders.view.strategy.manual.items() if trade.request == event.request]
+    return [answer for name in names for answer in orders.cancel_entries(event, "withdrawn", orders.index_of[name])]
+
+
+def cancel_unhedged(orders: Orders, event: PositionChanged) -> list[Event]:
+    """Cancel the entries in flight that only a hedge had kept within the limit on net exposure."""
+    view, limit = orders.view, orders.view.risk.exact.get("max_net_exposure_pct")
+    if limit is None or ((order := orders.state.known(event.order)) and order.role == "entry"):
+        return []
+    most, sides = percent_of(view.equity(), limit), [order.side] if order else list(SIGN)
+    beyond = [side for side in sides if total(view.leaning(k, SIGN[side]) for k in view.active()) > most]
+    return [answer for side in beyond for answer in orders.cancel_entries(event, "max_net_exposure_pct", None, side)]
+
+
+def _cancel_idle(orders: Orders, cause: Event, index: int, held: Decimal) -> list[Event]:
+    """Cancel stops and targets that have nothing to close and whose entry is no longer working."""
+    working, side = orders.state.working_in.get(index, {}), sign(held)
+    return [
+        orders.cancel(cause, order_id, order, "position closed")
+        for order_id, order in working.items()
+        if order.role in PROTECTIVE
+        and not order.canceling
+        and order.protects not in working
+        and (side != -SIGN[order.side] or _is_unfilled_child(orders, order.protects))
+    ]
+
+
+def _is_unfilled_child(orders: Orders, entry_id: str) -> bool:
+    entry = orders.state.known(entry_id)
+    return bool(entry and entry.part_of and not entry.filled)
+
+
+def _is_closed_child(orders: Orders, entry_id: str) -> bool:
+    """Return whether a child has ended and holds nothing any more, although its siblings may."""
+    entry = orders.state.done.get(entry_id)
+    return bool(entry and entry.part_of and entry.closed >= entry.filled)
+
+
+# Venue events
+
+
+def _move(orders: Orders, event: Event, order_id: str) -> Order | None:
+    """Apply a venue event to its order. Return None if the table of transitions does not allow it."""
+    state, order = orders.state, orders.state.known(order_id)
+    status = TRANSITIONS.get((order.status, type(event))) if order else None
+    if order is None or status is None:
+        return None
+    if type(event) is OrderFilled:
+        order.filled = add(order.filled, event.quantity)
+        if order.protects and (entry := orders.state.known(order.protects)):
+            entry.closed = add(entry.closed, event.quantity)
+        if order.filled >= order.quantity:
+            status = "filled"
+    order.status = status
+    if status in DONE and order_id in state.working:
+        _finish(orders, order_id)
+    return order
+
+
+def _broken_promise(orders: Orders, event: Event, order_id: str) -> Event:
+    order = orders.state.known(order_id)
+    state = f"the order is {order.status}" if order else "the book knows no such order"
+    text = f"{type(event).__name__} for order {order_id}: {state}; reconcile the executor"
+    return orders.emit(AlertRaised, event, event.key, severity="critical", text=text)
+
+
+def on_venue_answer(orders: Orders, event: OrderAccepted | OrderFilled) -> Iterable[Event]:
+    """Update an order that was accepted or filled. `on_position_changed` handles the consequences of a fill."""
+    known = orders.state.known(event.order)
+    if known and known.role == "entry" and type(event) is OrderFilled and not known.filled:
+        known.first_price = event.price if orders.book.exits.is_on else ZERO
+    takes_over = known and known.moves_to and known.status == "requested"
+    order, answers = _move(orders, event, event.order), list[Event]()
+    if type(event) is OrderFilled:
+        index = orders.index_of[event.key]
+        orders.update_side(
+            index, add(orders.view.portfolio.quantity(index), multiply(event.quantity, SIGN[event.side]))
+        )
+    if order is None:
+        return () if forced_by(event.order) else (_broken_promise(orders, event, event.order),)
+    if type(event) is OrderFilled and order.filled > order.quantity:
+        text = f"order {event.order}: {order.filled} of {order.quantity} filled; reconcile the executor"
+        answers.append(orders.emit(AlertRaised, event, event.key, severity="critical", text=text))
+    return answers + _take_over(orders, event, order) if takes_over else answers
+
+
+def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderExpired) -> list[Event]:
+    """Update an order that was rejected, canceled or expired.
+
+    If it was an entry, cancel the stop and target that have nothing to close. If it was an exit, a stop or a
+    target, and its position is still open, request it again. A schedule goes on after its child has expired, was
+    canceled on request, or was rejected as a post-only order.
+    """
+    order = _move(orders, event, event.order)
+    if order is None:
+        return [_broken_promise(orders, event, event.order)]
+    index, held = order.index, orders.view.portfolio.quantity(order.index)
+    orders.update_side(index, held)
+    if order.role != "entry":
+        return _replace_ended(orders, event, order)
+    answers = _cancel_idle(orders, event, index, held)
+    if schedule := orders.state.schedules.get(order.approval):
+        if type(event) is OrderExpired or (order.post_only if type(event) is OrderRejected else order.canceling):
+            schedule.is_due = True
+        else:
+            answers += orders.cancel_entries(event, f"the venue {order.status} an order", index, order.side)
+    return answers
+
+
+def _replace_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderExpired, order: Order) -> list[Event]:
+    """Request again what has ended, unless another stop stands in. Finish a stop that triggered while it moved."""
+    held, entry = orders.view.portfolio.quantity(order.index), orders.state.known(order.protects)
+    if order.is_replaced and order.filled and multiply(held, SIGN[order.side]) < ZERO:
+        return _close_together(orders, event, order, magnitude(held))
+    others = orders.protection_of(order.protects, "stop").values() if order.role == "stop" else ()
+    if others and any(stop.moves_to for stop in (order, *others)):
+        return []
+    if order.moves_to and entry and entry.closed >= entry.filled:
+        return []
+    if order.canceling or held * SIGN[order.side] >= ZERO or _is_closed_child(orders, order.protects):
+        return []
+    if type(event) is OrderCanceled and event.reason == TOO_SMALL_ALONE and order.role in PROTECTIVE:
+        return _close_together(orders, event, order, magnitude(held))
+    answers = _close_again(orders, event, order) if entry is None else orders.protect(event, order.protects, entry)
+    if not answers and order.role != "target":
+        text = f"the {order.role} of {event.key} ended ({type(event).__name__}), and the position is still open"
+        severity = "warning" if order.exit_kind in PARTIAL_EXITS else "critical"
+        answers.append(orders.emit(AlertRaised, event, event.key, severity=severity, text=text))
+    return answers
+
+
+def _close_together(orders: Orders, cause: Event, ended: Order, held: Decimal) -> list[Event]:
+    """Request one exit for a position whose lots are each below the venue's minimum, unless it has one."""
+    answers = orders.cancel_entries(cause, f"its {ended.role} has triggered", ended.index, OTHER[ended.side])
+    exits = (each for each in orders.state.working_in.get(ended.index, {}).values() if each.closes_all)
+    if all(each.quantity < add(each.filled, held) for each in exits):
+        answers += _close_again(orders, cause, ended)
+    return answers
+
+
+def _close_again(orders: Orders, cause: Event, ended: Order) -> list[Event]:
+    """Request another exit for what the last one has failed to close."""
+    attempts, held = ended.attempts.get("exit", 1), magnitude(orders.view.portfolio.quantity(ended.index))
+    if attempts >= MAX_ATTEMPTS:
+        return []
+    order = Order(
+        index=ended.index,
+        role="exit",
+        side=ended.side,
+        quantity=min(held, ended.left) if ended.exit_kind in PARTIAL_EXITS else held,
+        exit_kind=ended.exit_kind,
+        approval=ended.approval,
+        attempts={"exit": attempts + 1},
+    )
+    return [orders.request(cause, order)]
+
+
+def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
+    """Request missing stops and targets for the position, and cancel those that have nothing left to close.
+
+    Once a stop or a target has traded, the rest of the entry is canceled.
+    """
+    order, index = orders.state.known(event.order), orders.index_of[event.instrument]
+    if event.reason:
+        orders.update_side(index, event.quantity)
+    answers: list[Event] = []
+    if order is not None and order.role == "entry" and event.quantity:
+        answers = orders.protect(event, event.order, order)
+    elif order is not None and order.protects in orders.state.working:
+        answers = orders.cancel_entries(event, f"its {order.role} has traded", index, OTHER[order.side])
+    if orders.state.unprotected:
+        orders.state.unprotected = [entry for entry in orders.state.unprotected if _is_held(orders, entry)]
+    return answers + _cancel_idle(orders, event, index, event.quantity)
+
+
+def _is_held(orders: Orders, entry_id: str) -> bool:
+    entry = orders.state.known(entry_id)
+    is_on_its_side = entry is not None and orders.view.portfolio.quantity(entry.index) * SIGN[entry.side] > ZERO
+    return is_on_its_side and not _is_closed_child(orders, entry_id)
+
+
+def _finish(orders: Orders, order_id: str) -> None:
+    """Move an order to the finished ones. Forget the oldest, but no entry whose stop or target is working or owed."""
+    state = orders.state
+    done, index = cast("OrderedDict[str, Order]", state.done), state.working_in
+    order = done[order_id] = state.working.pop(order_id)
+    del index[order.index][order_id]
+    if not index[order.index]:
+        del index[order.index]
+    while len(done) > MAX_DONE + len(state.working) + len(state.unprotected):
+        oldest, entry = done.popitem(last=False)
+        if oldest in state.unprotected or any(each.protects == oldest for each in index.get(entry.index, {}).values()):
+            done[oldest] = entry
+
+
+def _take_over(orders: Orders, cause: Event, stop: Order) -> list[Event]:
+    """Make a moved stop its entry's, and cancel the old one now that the executor has accepted the new one."""
+    entry = orders.state.known(stop.protects)
+    if entry is None:
+        return []
+    tick = orders.book.instruments[stop.index].tick_size
+    levels = Levels(stop.moves_to, None, stop.exit_kind).on_tick(tick, SIGN[stop.side])
+    entry.protection = entry.protection | {"stop": levels}
+    old = orders.protection_of(stop.protects, "stop").get(stop.replaces)
+    if old is None:
+        return []
+    old.is_replaced = True
+    return [orders.cancel(cause, stop.replaces, old, "the stop has moved")]
+
+
+def close_surplus(orders: Orders, event: PositionChanged) -> Iterable[Event]:
+    """Close what exceeds the approval, after an executor has reported a cancel and only later its order's fill."""
+    child = orders.state.known(event.order)
+    if child is None or not child.part_of:
+        return ()
+    surplus, side = subtract(multiply(event.quantity, SIGN[child.side]), child.part_of), OTHER[child.side]
+    for order in orders.state.under_way(child.index):
+        if order.role == "exit" and order.side == side:
+            surplus = subtract(surplus, order.left)
+    if surplus <= ZERO:
+        return ()
+    order = Order(index=child.index, role="exit", side=side, quantity=surplus, approval=child.approval)
+    return (orders.request(event, order),)

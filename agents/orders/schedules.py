@@ -1,0 +1,114 @@
+"""Sends entries in the book's style, as ordinary child orders that each have a stop and a target.
+
+The unsent rest of an entry counts like a working order, and whatever cancels entries ends it too. The next child is
+sent only after the venue has ended the last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from quorum.agents.orders.agent import Orders
+from quorum.agents.orders.children import Cancel, Child, End, next_move
+from quorum.agents.rules.money import exact
+from quorum.agents.rules.records import PRICE, SEEN_OCCURRED_AT
+from quorum.agents.rules.sizing import before_close, patience_s
+from quorum.agents.state.orders import Schedule
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.fields import LATEST_NS
+
+
+def on_trade_approved(orders: Orders, event: TradeApproved) -> list[Event]:
+    """Start the schedule of an entry that has a style."""
+    if not event.style:
+        return []
+    schedule = orders.state.schedules[event.id] = Schedule(index=orders.index_of[event.instrument], terms=event)
+    orders.time_schedules()
+    return _make_move(orders, event, schedule)
+
+
+def on_order_filled(orders: Orders, event: OrderFilled) -> Iterable[Event]:
+    """Count the fill of a child."""
+    order = orders.state.known(event.order)
+    if order and order.role == "entry" and (schedule := orders.state.schedules.get(order.approval)):
+        schedule.book(event, orders.book.instruments[schedule.index].tick_size)
+    return ()
+
+
+def on_clock_ticked(orders: Orders, event: ClockTicked) -> Sequence[Event]:
+    """Begin the next step of each schedule whose interval has passed."""
+    if event.observed_at >= orders.state.due:
+        for schedule in orders.state.schedules.values():
+            step = min((event.observed_at - schedule.terms.observed_at) // orders.step_ns, orders.book.execution.steps)
+            if step > schedule.step:
+                schedule.step, schedule.is_due = step, True
+                orders.view.changed.add(schedule.index)
+        orders.time_schedules()
+    return ()
+
+
+def _end(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[Event]:
+    return orders.cancel_entries(cause, reason, schedule.index, schedule.terms.side)
+
+
+def advance(orders: Orders, entry: Event) -> list[Event]:
+    """Make the moves that a journal entry calls for, unless something that followed from it has ended the schedule."""
+    due = [schedule for schedule in orders.state.schedules.values() if schedule.is_due]
+    return [answer for schedule in due for answer in _make_move(orders, entry, schedule)]
+
+
+def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
+    schedule.is_due = False
+    k, child, market = schedule.index, orders.state.working.get(schedule.child), orders.view.market
+    price, priced_at = exact(market.rows.item(k, PRICE)), market.seen.item(k, SEEN_OCCURRED_AT)
+    if not schedule.left:
+        return _end(orders, cause, schedule, "filled")
+    if 0 < schedule.terms.closes_at <= cause.observed_at:
+        return _end(orders, cause, schedule, "the venue is closed")
+    if cause.observed_at - priced_at > orders.view.risk.limits.max_price_age_s * NS_PER_S:
+        return _end(orders, cause, schedule, "stale price")
+    move = next_move(schedule, orders.book.execution, orders.book.instruments[k], price, is_working=child is not None)
+    if isinstance(move, Child):
+        return _send(orders, cause, schedule, move, priced_at)
+    if isinstance(move, Cancel) and child and not child.canceling:
+        return [orders.cancel(cause, schedule.child, child, move.reason)]
+    return _end(orders, cause, schedule, move.reason) if isinstance(move, End) else []
+
+
+def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child, priced_at: int) -> list[Event]:
+    """Request a child. A limit expires with the last step, so it does not outlast a desk that has crashed."""
+    settings, limits = orders.book.execution, orders.view.risk.limits
+    at_market = priced_at + patience_s(limits, orders.book.features.bar_s) * NS_PER_S
+    expires_at = min(orders.start_of(schedule, settings.steps) if child.limit else at_market, LATEST_NS)
+    terms = replace(
+        schedule.terms,
+        quantity=child.quantity,
+        limit_price=child.limit,
+        place_by=cause.observed_at + limits.max_order_delay_s * NS_PER_S,
+        expires_at=before_close(expires_at, schedule.terms.closes_at),
+    )
+    requests = orders.enter(cause, terms, part_of=schedule.terms.quantity)
+    schedule.child, schedule.limit, schedule.sent_in = requests[-1].id, child.limit, schedule.step
+    schedule.has_crossed = child.limit is None and (settings.rests or schedule.step >= settings.steps)
+    return requests
+
+
+def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
+    """End a schedule whose stop or target has traded, or whose working child turns out to be too large."""
+    answers, order = list[Event](), orders.state.known(event.order)
+    if order is None:
+        return answers
+    if schedule := orders.state.schedules.get(order.approval):
+        if order.role != "entry":
+            answers += _end(orders, event, schedule, f"its {order.role} has traded")
+        elif event.order != schedule.child:
+            answers += _end(orders, event, schedule, "a fill was reported after its order had ended")
+        else:
+            schedule.is_due = event.order not in orders.state.working
+    return answers

@@ -1,1 +1,0 @@
-"""Measures how predictions turned out. See docs/voting.md."""

@@ -1,0 +1,173 @@
+"""Opens a breaker as the table says, extends it, and resets it when its time is up or an operator says so."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import cast
+
+from msgspec.structs import replace
+
+from quorum.agents.risk.agent import Risk
+from quorum.agents.rules.records import DAY_START, HIGHEST
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.risk import Constraint, Effect
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
+from quorum.schemas.book.breakers import BREAKERS, EFFECTS
+from quorum.schemas.events.control import BookResumed, ClockTicked
+from quorum.schemas.events.decisions import Breaker, BreakerAction, BreakerReset, BreakerTripped
+from quorum.schemas.events.operations import AlertRaised
+
+EFFECT_OF: dict[BreakerAction, Effect] = {"stop": "no_increase", "close": "flat", "ask": "confirm", "alert": "none"}
+ACTION_OF = {effect: action for action, effect in EFFECT_OF.items()}
+
+
+def find(risk: Risk, rule: Breaker, instrument: str = "") -> Constraint | None:
+    """Return a breaker if it is open. If the book now gives it another action, it counts as closed and may trip."""
+    trip = risk.state.constraint(rule, instrument)
+    return trip if trip and trip.effect == EFFECT_OF[risk.book.breakers.action(rule)] else None
+
+
+def breach(risk: Risk, cause: Event, rule: Breaker, value: float, instrument: str = "") -> list[Event]:
+    """Trip a breaker. If it is open, only note the breach, so that a lasting condition causes no flood."""
+    if opened := find(risk, rule, instrument):
+        opened.again = cause.observed_at, float(value)
+        return []
+    return trip(risk, cause, rule, value, instrument)
+
+
+def trip(risk: Risk, cause: Event, rule: Breaker, value: float, instrument: str = "") -> list[Event]:
+    """Open or extend a breaker that has a limit, and raise an alert if it was closed."""
+    action, unit = risk.book.breakers.action(rule), BREAKERS[rule].unit
+    is_new, before = not find(risk, rule, instrument), risk.state.constraint(rule, instrument)
+    resets = [_reset(risk, cause, before, "operator")] if is_new and before else []  # the book has changed its action
+    opened = Constraint("breaker", rule, EFFECT_OF[action], instrument, _until(risk, rule, cause.observed_at))
+    tripped = _open(risk, cause, opened, value)
+    if not is_new:
+        return [tripped]
+    text = (
+        f"{tripped.key}: the {rule} breaker tripped at {round(value, 2):g}{unit}"
+        f" (limit {tripped.limit:g}{unit}) and {EFFECTS[action]}"
+    )
+    severity = "critical" if action == "close" else "warning"
+    return [*resets, tripped, risk.emit(AlertRaised, cause, instrument, severity=severity, text=text)]
+
+
+def halt(risk: Risk, cause: Event, rule: Breaker, until: int = NEVER, value: float = 0.0) -> BreakerTripped:
+    """Block the whole book's entries with a breaker that has no limit; by default until an operator resumes it."""
+    return _open(risk, cause, Constraint("breaker", rule, "no_increase", until=until), value)
+
+
+def trip_custom(risk: Risk, cause: Event, rule: Breaker, reason: str, until: int) -> Event:
+    """Trip a breaker for a function in `risk.code`. The functions share it, so the longest halt counts."""
+    before = find(risk, rule)
+    return replace(halt(risk, cause, rule, max(until or NEVER, before.until if before else 0)), reason=reason)
+
+
+def _until(risk: Risk, rule: Breaker, breached_at: int) -> int:
+    reset = risk.book.breakers.reset(rule)
+    if reset == "cooldown":
+        return breached_at + risk.book.breakers.cooldown_min * NS_PER_MIN
+    return midnight_after(breached_at) if reset == "day_end" else NEVER
+
+
+def _open(risk: Risk, cause: Event, opened: Constraint, value: float = 0.0) -> BreakerTripped:
+    """Record and announce an open breaker."""
+    risk.impose(opened)
+    settle(risk)
+    rule = cast("Breaker", opened.reason)
+    return risk.emit(
+        BreakerTripped,
+        cause,
+        opened.instrument,
+        rule=rule,
+        limit=float(risk.book.breakers.limit(rule) or 0),
+        value=float(value),
+        until=0 if opened.until == NEVER else opened.until,
+        action=ACTION_OF[opened.effect],
+    )
+
+
+def _reset(risk: Risk, cause: Event, opened: Constraint, reason: str) -> Event:
+    risk.lift(opened.name, opened.instrument)
+    action = ACTION_OF[opened.effect]
+    return risk.emit(BreakerReset, cause, opened.instrument, rule=opened.reason, reason=reason, action=action)
+
+
+# Resets
+
+
+def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
+    """Start a new day at midnight, and reset breakers whose time is up."""
+    state, now = risk.state.breakers, event.observed_at
+    if state.midnight == NEVER:
+        state.midnight = midnight_after(now)
+        settle(risk)
+    if now < state.due:
+        return ()
+    if now >= state.midnight:
+        state.midnight, state.is_new_day = midnight_after(now), True
+        state.marks[DAY_START] = risk.view.float_equity()
+    over = [each for each in risk.state.set_by("breaker") if each.until <= now]
+    answers = [_extend(risk, event, each) or _expire(risk, event, each) for each in over]
+    settle(risk)
+    return answers
+
+
+def _extend(risk: Risk, event: ClockTicked, opened: Constraint) -> Event | None:
+    """Extend a breaker whose time is up if its limit has been broken since, or if it has a position to close."""
+    view, now, rule, again = risk.view, event.observed_at, cast("Breaker", opened.reason), opened.again
+    is_same_day = rule == "daily_loss" and risk.book.breakers.reset(rule) == "cooldown"
+    if is_same_day and view.loss_pct(DAY_START) > risk.loss_limits.daily_loss:
+        again = now, view.loss_pct(DAY_START)
+    if again and (until := _until(risk, rule, again[0])) > now:
+        return _open(risk, event, replace(opened, until=until, again=None), again[1])
+    if opened.effect == "flat" and any(view.most(k) and opened in view.constraints_on(k) for k in view.active()):
+        until = now + risk.book.breakers.cooldown_min * NS_PER_MIN
+        return replace(
+            _open(risk, event, replace(opened, until=until, again=None)), reason="a position is still closing"
+        )
+    return None
+
+
+def _expire(risk: Risk, event: ClockTicked, opened: Constraint) -> Event:
+    if opened.reason == "drawdown":  # a flat book would never get back within the limit
+        risk.state.breakers.marks[HIGHEST] = risk.view.float_equity()
+    if opened.reason == "backlog":
+        return _reset(risk, event, opened, "caught_up")
+    is_daily = risk.book.breakers.reset(cast("Breaker", opened.reason)) == "day_end"
+    return _reset(risk, event, opened, "new_day" if is_daily else "cooldown")
+
+
+def begin_day(risk: Risk, now: int) -> None:
+    """Set the midnight after `now` as the next one. A scan has already recorded the equity at the last midnight."""
+    risk.state.breakers.midnight, risk.state.breakers.is_new_day = midnight_after(now), True
+    settle(risk)
+
+
+def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
+    """Reset every breaker except the backlog's. Drawdown and daily loss are measured from here on."""
+    resets = [
+        _reset(risk, event, each, "operator") for each in risk.state.set_by("breaker") if each.reason != "backlog"
+    ]
+    risk.state.breakers.marks[:] = risk.view.float_equity()
+    settle(risk)
+    return resets
+
+
+def settle(risk: Risk) -> None:
+    """Tell the clock and the scan which breakers are open, and until when."""
+    state, book = risk.state.breakers, risk.book
+    state.due = min((each.until for each in risk.state.set_by("breaker")), default=NEVER)
+    daily = find(risk, "daily_loss")
+    daily_until = 0 if daily is None else daily.until if state.is_new_day else NEVER
+    state.open_until[:] = NEVER if find(risk, "drawdown") else 0, daily_until
+    is_marked = NS_PER_DAY % (book.mark_every_min * NS_PER_MIN) == 0
+    is_watched = book.breakers.max_daily_loss_pct is not None
+    state.day_at = state.midnight if is_watched and is_marked and state.due == NEVER else NEVER
+    if is_watched:
+        state.due = min(state.due, state.midnight)
+
+
+def midnight_after(now: int) -> int:
+    """Return the start of the next day, UTC."""
+    return (now // NS_PER_DAY + 1) * NS_PER_DAY

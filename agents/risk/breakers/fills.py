@@ -1,0 +1,43 @@
+"""Checks the limits on losses after each fill or payment, since the next price may be a whole bar away.
+
+It records no peak: more fills of the same moment may follow.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.breakers.losses import check_losses
+from quorum.agents.risk.breakers.rolling import check_rolling_loss
+from quorum.agents.rules.limits import is_later, is_whole
+from quorum.agents.rules.records import SEEN_AT
+from quorum.schemas.base import Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import OrderFilled
+
+
+def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
+    """Note the price."""
+    risk.state.fills.fills[risk.index_of[event.key]] = min(event.occurred_at, event.observed_at), float(event.price)
+    return ()
+
+
+def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
+    """Check equity, unless the prices of this moment are still arriving. The last of them checks it then."""
+    now, seen = event.observed_at, risk.view.market.seen
+    if not (is_later(now, seen, 0) or is_whole(-1, now, seen, risk.view.portfolio.exposures)):
+        return ()
+    equity = _equity(risk)
+    return [*check_losses(risk, event, equity), *check_rolling_loss(risk, event, equity)]
+
+
+def _equity(risk: Risk) -> float:
+    """Return equity at the last prices or, if higher, at those of newer fills: buying after a gap is no loss."""
+    view, at_fills = risk.view, risk.view.portfolio.cash_float
+    for k in sorted(view.portfolio.held):
+        at, price = risk.state.fills.fills[k]
+        at_fills += view.portfolio.exposures.item(k) * (
+            price if at > view.market.seen.item(k, SEEN_AT) else view.price(k)
+        )
+    return max(view.float_equity(), at_fills)

@@ -1,0 +1,74 @@
+"""Invariants that hold after every fill, no matter what the market, the venue and the operators have done.
+
+The breakers check them on each change of a position, and block new positions once one is broken. Tests check them after
+every event.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.rules.money import ZERO, add, magnitude, multiply, subtract
+from quorum.agents.rules.order import SIGN, Order
+from quorum.agents.state.portfolio import PortfolioState
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import EXTERNAL, OrderFilled, PositionAdjusted, forced_by
+
+MOST_MOVE = 2
+"""Maximum ratio between a fill's price and the last price, in either direction."""
+
+
+def broken_by(event: PositionChanged, order: Order | None, accounts: PortfolioState, start: Decimal) -> str:
+    """Return which invariant a position change breaks, in one sentence, or an empty string.
+
+    `order` is the order that filled, or None if the book does not know it. `start` is the book's starting cash.
+    """
+    if forced := forced_by(event.order):
+        return f"the venue closed the position by {forced}"
+    if event.order.startswith(EXTERNAL):
+        return f"someone else has closed {'a part of ' if event.quantity else ''}the position"
+    broken = "" if event.reason else _broken_by_fill(order, event.quantity)
+    return broken or ("" if is_conserved(accounts, start) else "cash and positions do not add up to the fills")
+
+
+def _broken_by_fill(order: Order | None, held: Decimal) -> str:
+    if order is None:
+        return f"an order filled that the book does not know{', and whatever it opened has no stop' if held else ''}"
+    is_on_its_side = held * SIGN[order.side] > ZERO  # otherwise the entry filled before the old position's exit
+    if order.role == "entry" and is_on_its_side and magnitude(held) > (approved := order.part_of or order.quantity):
+        return f"an entry of {approved} led to a position of {held}"
+    if order.role != "entry" and is_on_its_side:
+        return f"an order that may only reduce led to a position of {held}"
+    if order.role == "entry" and order.has_lost("stop"):
+        return f"the venue keeps no stop for a position of {held}"
+    return ""
+
+
+def misadjusted(event: PositionAdjusted, held: Decimal) -> str:
+    """Return what is wrong with an adjustment of the position `held`: it may not open one, which would have no stop."""
+    after = add(held, event.quantity)
+    if after and after * held <= ZERO:
+        return f"an adjustment for {event.reason} turned a position of {held} into {after}"
+    return ""
+
+
+def is_owners(fill: OrderFilled, held: Decimal) -> bool:
+    """Return whether someone else's trade would open, increase or reverse the position `held`."""
+    is_external = fill.order.startswith(EXTERNAL) and not forced_by(fill.order)
+    return is_external and fill.quantity > multiply(held, Decimal(-SIGN[fill.side]))
+
+
+def implausible(fill: OrderFilled, price: float, tick: float) -> str:
+    """Return what is implausible about a fill at the last price `price`, or an empty string."""
+    low, high = price / MOST_MOVE - tick, price * MOST_MOVE + tick
+    if not price or low < float(fill.price) < high or low <= fill.price <= high:  # floats compare far faster
+        return ""
+    return f"an order filled at {fill.price} while the price was {price:g}"
+
+
+def is_conserved(accounts: PortfolioState, start: Decimal) -> bool:
+    """Return whether cash equals starting cash plus realized PnL, less fees and the cost of open positions."""
+    cost = ZERO
+    for k in sorted(accounts.held):
+        cost = add(cost, accounts.positions[k].cost)
+    return accounts.cash == subtract(subtract(add(start, accounts.realised), accounts.fees), cost)

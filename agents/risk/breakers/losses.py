@@ -1,0 +1,93 @@
+"""Trips the breakers on drawdown, daily loss, flash moves, and losing trades or failed votes in a row.
+
+The scan checks equity at every price and moves at every closed bar. Another flash move, losing streak or model outage
+extends its breaker.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.breakers.board import settle, trip
+from quorum.agents.rules.limits import fall_pct
+from quorum.agents.rules.money import ZERO, subtract
+from quorum.agents.rules.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, HIGHEST, RETURN
+from quorum.agents.rules.snapshot import NEVER
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
+
+
+def adapt(risk: Risk, before: Book) -> None:
+    """Keep losses the same in percent when cash is deposited or withdrawn. Measure a new limit from here on.
+
+    An open breaker stays open until its time is up or an operator resets it, even if its limit has changed.
+    """
+    state, paid = risk.state.breakers, float(subtract(risk.book.cash, before.cash))
+    equity = risk.view.float_equity()
+    if paid and equity > 0.0:
+        state.marks *= (equity + paid) / equity
+    if before.breakers.max_drawdown_pct is None:
+        state.marks[HIGHEST] = equity + paid
+    if before.breakers.max_daily_loss_pct is None:
+        state.marks[DAY_START], state.midnight = equity + paid, NEVER
+    settle(risk)
+
+
+def on_row(risk: Risk, k: int, event: Event, bits: int, equity: float) -> Iterator[Event]:
+    """Trip the breakers whose limits `event`, market data of the `k`-th instrument, has broken.
+
+    `equity` is the equity that was checked.
+    """
+    yield from _trip_losses(risk, event, bits, equity)
+    if bits & FLASH_MOVE:
+        yield from trip(risk, event, "flash_move", 100.0 * abs(risk.view.market.rows.item(k, RETURN)), event.key)
+
+
+def check_losses(risk: Risk, cause: Event, equity: float) -> Iterator[Event]:
+    """Check an equity between two prices against the limits on drawdown and daily loss."""
+    marks, until = risk.state.breakers.marks.tolist(), tuple(risk.state.breakers.open_until.tolist())
+    bits = risk.losses.call(equity, marks[HIGHEST], marks[DAY_START], risk.loss_limits, until, cause.observed_at)
+    return _trip_losses(risk, cause, bits, equity)
+
+
+def _trip_losses(risk: Risk, event: Event, bits: int, equity: float) -> Iterator[Event]:
+    state = risk.state.breakers
+    if bits & DRAWDOWN:
+        yield from trip(risk, event, "drawdown", fall_pct(equity, float(state.marks[HIGHEST])))
+    if bits & DAILY_LOSS:
+        state.is_new_day = False
+        yield from trip(risk, event, "daily_loss", fall_pct(equity, float(state.marks[DAY_START])))
+
+
+def on_position_changed(risk: Risk, event: PositionChanged) -> list[Event]:
+    """Count consecutive losing trades, after fees. A trade ends when its position is closed or reversed."""
+    limit, state = risk.book.breakers.max_losing_streak, risk.state.breakers
+    pnl = risk.view.portfolio.trade_pnl
+    if pnl is None:
+        return []
+    state.losing_streak = state.losing_streak + 1 if pnl < ZERO else 0
+    if limit is not None and state.losing_streak >= limit:
+        streak, state.losing_streak = state.losing_streak, 0
+        return trip(risk, event, "losing_streak", streak)
+    return []
+
+
+def on_consensus_reached(risk: Risk, event: ConsensusReached) -> tuple[Event, ...]:
+    """Reset the count of failed votes."""
+    risk.state.breakers.failed_votes = 0
+    return ()
+
+
+def on_consensus_failed(risk: Risk, event: ConsensusFailed) -> Iterator[Event]:
+    """Count consecutive questions without a usable answer. A disagreement or an abstention is an answer."""
+    limit = risk.book.breakers.max_failed_votes
+    if event.reason != "no_quorum":
+        risk.state.breakers.failed_votes = 0
+    elif limit is not None:
+        risk.state.breakers.failed_votes += 1
+        if risk.state.breakers.failed_votes >= limit:
+            failed, risk.state.breakers.failed_votes = risk.state.breakers.failed_votes, 0
+            yield from trip(risk, event, "model_outage", failed)

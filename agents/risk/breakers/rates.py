@@ -1,0 +1,60 @@
+"""Counts how many of the latest orders were rejected, verdicts failed, and votes ended in disagreement."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.breakers.board import breach
+from quorum.agents.rules.order import NOT_RESTING, SIGN, Order
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import BookResumed
+from quorum.schemas.events.decisions import Breaker, ConsensusFailed, ConsensusReached
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+
+
+def on_venue_answer(risk: Risk, event: OrderAccepted | OrderFilled | OrderRejected) -> Iterable[Event]:
+    """Count an order's first answer, and any rejection. Post-only orders are left out: rejections are routine."""
+    order, is_bad = risk.view.orders.known(event.order), type(event) is OrderRejected
+    if order is None or order.post_only or not (is_bad or order.status == "requested"):
+        return ()
+    if type(event) is OrderRejected and _is_needless(risk, order, event.reason):
+        return ()
+    return _count(risk, event, "rejected_orders", is_bad=is_bad)
+
+
+def _is_needless(risk: Risk, order: Order, reason: str) -> bool:
+    """Return whether an order that reduces was rejected only because another has done its work."""
+    if order.role == "entry":
+        return False
+    return reason == NOT_RESTING or not risk.view.open_on(order.index, -SIGN[order.side])
+
+
+def on_verdict(risk: Risk, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
+    """Count a model's answer, unless the model is in shadow mode."""
+    if event.model in risk.view.panel(event.question).shadows:
+        return ()
+    return _count(risk, event, "failed_verdicts", is_bad=type(event) is VerdictFailed)
+
+
+def on_vote(risk: Risk, event: ConsensusReached | ConsensusFailed) -> Iterable[Event]:
+    """Count a vote in which enough models took a side."""
+    if type(event) is ConsensusFailed and event.reason != "disagreement":
+        return ()
+    return _count(risk, event, "disagreement", is_bad=type(event) is ConsensusFailed)
+
+
+def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
+    """Count from here on."""
+    risk.state.rates.outcomes.clear()
+    return ()
+
+
+def _count(risk: Risk, event: Event, rule: Breaker, *, is_bad: bool) -> Iterable[Event]:
+    limit, window = risk.book.breakers.limit(rule), risk.book.breakers.rate_window
+    if limit is None:
+        return ()
+    latest = risk.state.rates.outcomes[rule] = [*risk.state.rates.outcomes.get(rule, ()), is_bad][-window:]
+    rate = 100 * latest.count(True) / window  # of a full window, or the first failure would be 100 %
+    return breach(risk, event, rule, rate) if is_bad and rate > limit else ()

@@ -1,0 +1,133 @@
+"""Checks every market event for a fast move, a wide spread and the loss over 24 hours.
+
+The measures are in `windows`. They run beside the desk's scan, so a book without these breakers pays nothing for them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import numpy as np
+
+from quorum.agents.frame import Frame
+from quorum.agents.risk.agent import Risk
+from quorum.agents.risk.breakers.board import breach, find
+from quorum.agents.risk.breakers.windows import (
+    LOSS,
+    LOSS_SLOT_NS,
+    MAX_ROWS_AHEAD,
+    MIN_ROWS_AHEAD,
+    RING,
+    ROLLING,
+    Windows,
+    extremes,
+    measure,
+)
+from quorum.agents.rules.limits import fall_pct
+from quorum.agents.rules.money import subtract
+from quorum.agents.state.risk import Constraint
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import BookResumed
+
+
+def adapt(risk: Risk, before: Book) -> None:
+    """Keep the loss the same in percent when cash is deposited or withdrawn. Start a new window empty."""
+    state, paid = risk.state.rolling, float(subtract(risk.book.cash, before.cash))
+    equity = float(risk.view.equity())  # the portfolio books the payment after this
+    state.prices[:] = risk.view.market.prices
+    if before.breakers.move_window_min != risk.book.breakers.move_window_min:
+        state.moves.fill(0.0)
+    if before.breakers.max_rolling_loss_pct is None or equity <= 0.0:
+        _measure_losses_from(risk, equity + paid)
+    else:
+        state.equities.reshape(-1, 3)[:, 1:] *= (equity + paid) / equity
+        state.equity *= (equity + paid) / equity
+
+
+def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
+    """Measure moves and the loss from here on."""
+    risk.state.rolling.moves.fill(0.0)
+    _measure_losses_from(risk, float(risk.view.equity()))
+    return ()
+
+
+def _measure_losses_from(risk: Risk, equity: float) -> None:
+    risk.state.rolling.equities.fill(0.0)
+    risk.state.rolling.equity[0] = equity
+
+
+def next_row(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
+    """Return the first row from `lo` on that trips a breaker or was not checked. No state changes."""
+    copies = Windows._make(array.copy() for array in _windows(risk))
+    hi = min(hi, lo + risk.search.rows_ahead)
+    row = _measure(risk, frame, lo, hi, copies)
+    risk.search.checked = (hi, copies) if row == hi else None
+    return row
+
+
+def pass_rows(risk: Risk, frame: Frame, lo: int, hi: int) -> None:
+    """Apply the rows that a scan has passed. `next_row` must have just checked them."""
+    risk.search.rows_ahead = min(max(2 * (hi - lo), MIN_ROWS_AHEAD), MAX_ROWS_AHEAD)
+    if risk.search.checked and risk.search.checked[0] == hi:
+        for array, checked in zip(_windows(risk), risk.search.checked[1], strict=True):
+            array[:] = checked
+        _note_breaches(risk)
+    elif lo < hi:
+        advance(risk, frame, lo, hi)
+
+
+def advance(risk: Risk, frame: Frame, lo: int, hi: int) -> bool:
+    """Apply rows of which only the last may trip a breaker. Return whether it does; `on_row` must then follow."""
+    trips = _measure(risk, frame, lo, hi, _windows(risk)) < hi
+    _note_breaches(risk)
+    return trips
+
+
+def _note_breaches(risk: Risk) -> None:
+    found = risk.search.found
+    for cell, trip in _open(risk):
+        if found.at[cell]:
+            trip.again = found.at.item(cell), found.values.item(cell)
+
+
+def on_row(risk: Risk, event: Event) -> list[Event]:
+    """Trip the breakers whose limits `event`, the row that was just applied, has broken."""
+    answers: list[Event] = []
+    for k, column in np.argwhere(risk.search.found.at).tolist():
+        value, instrument = risk.search.found.values.item(k, column), "" if column == LOSS else event.key
+        answers += breach(risk, event, ROLLING[column], value, instrument)
+    return answers
+
+
+def check_rolling_loss(risk: Risk, cause: Event, equity: float) -> list[Event]:
+    """Check an equity between two prices against the limit on the loss over 24 hours."""
+    limit, slot = risk.book.breakers.max_rolling_loss_pct, cause.observed_at // LOSS_SLOT_NS
+    if limit is None:
+        return []
+    loss = fall_pct(equity, extremes(_windows(risk).equities, 0, slot, slot, risk.state.rolling.equity.item(0))[0])
+    return breach(risk, cause, "rolling_loss", loss) if loss > limit else []
+
+
+def _windows(risk: Risk) -> Windows:
+    state = risk.state.rolling
+    return Windows(state.moves, state.prices, state.seen, state.equities.reshape(1, RING), state.equity)
+
+
+def _open(risk: Risk) -> Iterable[tuple[tuple[int, int], Constraint]]:
+    """Yield this module's open breakers, each with its row and column."""
+    for trip in risk.state.set_by("breaker"):
+        k = risk.index_of.get(trip.instrument) if trip.instrument else 0
+        if k is not None and trip.reason in ROLLING and find(risk, trip.reason, trip.instrument):
+            yield (k, ROLLING.index(trip.reason)), trip
+
+
+def _measure(risk: Risk, frame: Frame, lo: int, hi: int, windows: Windows) -> int:
+    found, portfolio = risk.search.found, risk.view.portfolio
+    found.at.fill(0)
+    found.is_open.fill(0)
+    for cell, _ in _open(risk):
+        found.is_open[cell] = 1
+    return measure(
+        frame.columns, lo, hi, windows, risk.search.slot_ns, portfolio.exposures, portfolio.cash_float, found
+    )

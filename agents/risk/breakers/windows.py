@@ -1,0 +1,178 @@
+"""What each market event measures for the breakers: the move over minutes, the spread, and the loss over 24 hours.
+
+A rolling window is a ring of slots, each with the high and the low of a sixtieth of its length. It therefore reaches
+back its full length, and at most a sixtieth more.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import NamedTuple
+
+import numpy as np
+from numpy import full
+
+from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
+from quorum.agents.rules.kernels import inlined, kernel
+from quorum.agents.rules.limits import equity_with, fall_pct, is_later, is_whole
+from quorum.agents.rules.snapshot import NEVER
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.decisions import Breaker
+
+MIN_ROWS_AHEAD, MAX_ROWS_AHEAD = 256, 32_768
+"""Bounds on the rows to check before a scan. Within them, twice as many are checked as the last scan applied."""
+ROLLING: tuple[Breaker, ...] = ("fast_move", "spread", "rolling_loss")
+"""In the order of the columns MOVE, SPREAD and LOSS."""
+PARTS = 60
+LOSS_SLOT_NS = NS_PER_DAY // PARTS
+RING = 3 * (PARTS + 1)
+"""Length of a ring. A slot has its number since 1970, its high and its low."""
+MOVE, SPREAD, LOSS = range(3)
+"""Columns of what is kept per breaker. The loss is the whole book's, and uses the first row."""
+
+
+class Windows(NamedTuple):
+    """The arrays of `RollingState`."""
+
+    moves: Floats
+    prices: Floats
+    seen: Ints
+    equities: Floats
+    equity: Floats
+
+
+class Breaches(NamedTuple):
+    """Limits, and the last breach of each. All but `limits` have a row per instrument."""
+
+    limits: Floats
+    is_open: Ints
+    at: Ints
+    """0 if there was none."""
+    values: Floats
+
+
+@inlined
+def remember(rings: Floats, k: int, slot: int, high: float, low: float) -> None:
+    """Add a high and a low to a slot of the `k`-th ring, unless the ring has moved past it."""
+    j = 3 * (slot % (PARTS + 1))
+    held, highest, lowest = rings[k, j], rings[k, j + 1], rings[k, j + 2]
+    if held < slot:
+        held, highest, lowest = slot, high, low
+    elif held == slot:
+        highest, lowest = max(highest, high), min(lowest, low)
+    rings[k, j], rings[k, j + 1], rings[k, j + 2] = held, highest, lowest
+
+
+@kernel
+def extremes(rings: Floats, k: int, slot: int, last: int, value: float) -> tuple[float, float]:
+    """Return the highest and the lowest of `value` and all windows that end with a slot from `slot` to `last`."""
+    high = low = value
+    for j in range(0, RING, 3):
+        if slot - PARTS <= rings[k, j] <= last:
+            high, low = max(high, rings[k, j + 1]), min(low, rings[k, j + 2])
+    return high, low
+
+
+@kernel
+def move_pct(rings: Floats, k: int, slot: int, prices: tuple[float, float, float, float]) -> float:
+    """Return the largest fall or rise within the window that ends in a new bar.
+
+    A tick is a bar with one price. A bar does not say whether its high or its low came first, so its range counts as
+    a fall, which is the smaller percentage.
+    """
+    first, high, low, close = prices
+    highest, lowest = extremes(rings, k, slot, slot, first)
+    return max(fall_pct(low, max(highest, high)), -fall_pct(high, lowest), -fall_pct(close, low))
+
+
+@inlined
+def latest(seen: Ints) -> int:
+    """Return when the last price of any instrument was observed."""
+    at = 0
+    for k in range(len(seen)):
+        at = max(at, seen[k, 0])
+    return at
+
+
+@inlined
+def is_calm(high: float, low: float, limit_pct: float) -> bool:
+    """Return whether no fall or rise between these bounds can break a limit, with room to spare for rounding."""
+    return 100.001 * (high - low) < limit_pct * low
+
+
+@kernel
+def is_new_breach(breaches: Breaches, k: int, column: int, now: int, value: float) -> bool:
+    """Record a value that is beyond its limit, and return whether that trips a breaker."""
+    breaches.at[k, column], breaches.values[k, column] = now, value
+    return not breaches.is_open[k, column]
+
+
+@kernel
+def measure(
+    frame: Columns, lo: int, hi: int, windows: Windows, slot_ns: int, exposures: Floats, cash: float, found: Breaches
+) -> int:
+    """Apply rows up to and including the first that trips a breaker. Return its index, or `hi` if none does.
+
+    Searching a ring costs far more than the rest. So each search leaves bounds on all later windows, each row widens
+    them, and the next search comes when they no longer rule out a breach. A call starts without bounds.
+    """
+    kind, instrument, _, occurred_at, observed_at, values = frame
+    moves, prices, seen, equities, last = windows
+    max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
+    bounds = full((len(prices), 3), inf)  # the slot from which they hold, the high and the low
+    peak_from, peak = NEVER, inf
+    for i in range(lo, hi):
+        k, now, trips = instrument[i], observed_at[i], False
+        began = ended = min(occurred_at[i], now)  # a time in the future would block its slot
+        price = 0.5 * (values[i, 0] + values[i, 1]) if kind[i] == QUOTE else values[i, 0]
+        first = high = low = close = price
+        if kind[i] == BAR:
+            began, high, low, close = ended - int(values[i, 5]), values[i, 1], values[i, 2], values[i, 3]
+            price = close if ended >= seen[k, 1] else prices[k]
+        elif kind[i] == QUOTE:
+            spread = 10_000.0 * (values[i, 1] - values[i, 0]) / price
+            trips = spread > max_spread and is_new_breach(found, k, SPREAD, now, spread)
+        if max_move < inf:
+            slot = ended // slot_ns
+            top, bottom = max(bounds[k, 1], high), min(bounds[k, 2], low)
+            if slot < bounds[k, 0] or not is_calm(top, bottom, max_move):
+                move = move_pct(moves, k, slot, (first, high, low, close))
+                trips |= move > max_move and is_new_breach(found, k, MOVE, now, move)
+                bounds[k, 0], (top, bottom) = slot, extremes(moves, k, slot, NEVER, first)
+            bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
+            remember(moves, k, began // slot_ns, high, low)
+            remember(moves, k, slot, close, close)
+        whole = is_whole(k, now, seen, exposures)
+        if max_loss < inf and (whole or is_later(now, seen, seen[k, 0])):
+            equity = equity_with(k, price if whole else prices[k], prices, exposures, cash)
+            priced_at = now if whole else latest(seen)
+            if not whole and is_whole(-1, priced_at, seen, exposures):
+                last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since
+            else:
+                slot = priced_at // LOSS_SLOT_NS
+                remember(equities, 0, slot - 1, last[0], last[0])  # it held until just before, even over a weekend
+                remember(equities, 0, slot, equity, equity)
+                last[0], peak = equity, max(peak, equity, last[0])
+                if slot < peak_from or not is_calm(peak, equity, max_loss):
+                    loss = fall_pct(equity, extremes(equities, 0, slot, slot, equity)[0])
+                    trips |= loss > max_loss and is_new_breach(found, 0, LOSS, now, loss)
+                    peak_from, peak = slot, extremes(equities, 0, slot, NEVER, equity)[0]
+        prices[k], seen[k, 0], seen[k, 1] = price, now, max(ended, seen[k, 1])
+        if trips:
+            return i
+    return hi
+
+
+class Search:
+    """What a search of the windows keeps between calls. None of it is state."""
+
+    def __init__(self, book: Book) -> None:
+        """Take the limits and the window from a book."""
+        self.slot_ns = book.breakers.move_window_min * NS_PER_MIN // PARTS
+        limits = np.array([book.breakers.limit(rule) or inf for rule in ROLLING], np.float64)
+        shape = len(book.instruments), len(ROLLING)
+        self.found = Breaches(limits, np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape))
+        self.rows_ahead = MIN_ROWS_AHEAD
+        self.checked: tuple[int, Windows] | None = None
+        """Where the last look ahead ended and the windows at that row, if nothing tripped."""

@@ -1,0 +1,153 @@
+"""Sets and lifts the constraints that follow from operators' commands, refusals, confirmations and expiring futures.
+
+The breakers set theirs in `breakers`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from quorum.agents.risk.agent import Risk
+from quorum.agents.rules.records import BARS
+from quorum.agents.rules.sizing import BAR_WAIT_NS, RETRY_S, WAITING_FOR_BARS, When, proposed_again
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.risk import Constraint
+from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled, RulesChanged
+from quorum.schemas.events.decisions import (
+    BreakerReset,
+    ConfirmationRequested,
+    PositionWanted,
+    TradeApproved,
+    TradeRejected,
+)
+from quorum.schemas.events.execution import OrderRejected
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.fields import MAX_NOTE_CHARS
+
+# Operators
+
+
+def on_book_paused(risk: Risk, event: BookPaused) -> Iterable[Event]:
+    """Block new risk."""
+    risk.impose(Constraint("operator", "paused", "no_increase"))
+    return (risk.emit(AlertRaised, event, severity="warning", text=f"paused by {event.operator}: {event.reason}"),)
+
+
+def on_kill_switch_pulled(risk: Risk, event: KillSwitchPulled) -> Iterable[Event]:
+    """Keep the whole book flat."""
+    risk.impose(Constraint("operator", "kill switch", "flat"))
+    text = f"kill switch pulled by {event.operator}: {event.reason}"
+    return (risk.emit(AlertRaised, event, severity="critical", text=text),)
+
+
+def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
+    """Allow new risk again."""
+    risk.lift_all("operator")
+    risk.lift_all("refusal")
+    return (risk.emit(AlertRaised, event, severity="info", text=f"resumed by {event.operator}: {event.reason}"),)
+
+
+def on_rules_changed(risk: Risk, event: RulesChanged) -> Iterator[Event]:
+    """Apply new limits. An unknown name or an invalid value changes nothing."""
+    try:
+        risk.change_limits(dict(sorted((risk.state.changes | event.changes).items())))
+    except msgspec.ValidationError as error:
+        text = f"rules not changed: {error}"
+        yield risk.refusal(event, text)
+        return
+    changes = ", ".join(f"{name} {value:g}" for name, value in sorted(event.changes.items()))
+    why = f" ({event.reason})" if event.reason else ""
+    text = f"limits changed by {event.operator}: {changes}{why}"[:MAX_NOTE_CHARS]
+    yield risk.emit(AlertRaised, event, severity="info", text=text)
+
+
+# Waits after a refusal, and for a confirmation. They are on the instrument that has the signal.
+
+
+def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
+    """Hold back the strategy's entry for as long as the reason for its rejection may last."""
+    if event.request:
+        return ()
+    k, when = risk.lead_of[event.instrument], When.NOT_REFUSED if event.adds else proposed_again(event.reason)
+    risk.lift("confirmation", risk.view.instruments[k])
+    may_grow = event.reason == "too small" and risk.view.strategy.signals[k].is_partial
+    if when is When.NEXT_BAR or (when is When.LATER and may_grow):
+        until = event.observed_at + BAR_WAIT_NS if event.reason == WAITING_FOR_BARS else NEVER
+        _wait(risk, k, event.reason, bars=1, until=until)
+    elif when is When.LATER:
+        _wait(risk, k, event.reason, bars=_retry_bars(risk))
+    elif when is When.EVENT:
+        _wait(risk, k, event.reason)
+    elif when is When.OPEN:
+        venues = filter(None, (risk.view.calendars[each] for each in risk.listings[k]))
+        _wait(risk, k, event.reason, until=min((venue.next_open(event.observed_at) for venue in venues), default=NEVER))
+    return ()
+
+
+def on_order_rejected(risk: Risk, event: OrderRejected) -> Iterable[Event]:
+    """Wait after the venue has rejected an entry, so that it is not sent again on every bar."""
+    order = risk.view.orders.known(event.order)
+    is_entry = order is not None and order.role == "entry" and not order.post_only  # for those, it is routine
+    if order and is_entry and risk.view.instruments[order.index] not in risk.view.strategy.manual:
+        _wait(risk, risk.listings[order.index][0], "the venue rejected the entry", bars=_retry_bars(risk))
+    return ()
+
+
+def _retry_bars(risk: Risk) -> int:
+    return max(1, RETRY_S // risk.book.features.bar_s)
+
+
+def _wait(risk: Risk, k: int, reason: str, *, bars: int = 0, until: int = NEVER) -> None:
+    """Hold back entries until `bars` more bars have closed, until a time, or until an event lifts the wait."""
+    until_bar = int(risk.view.market.rows.item(k, BARS)) + bars if bars else NEVER
+    risk.impose(Constraint("refusal", reason, "no_increase", risk.view.instruments[k], until, until_bar))
+    if min(until, risk.state.refusals.due) < NEVER:
+        risk.time_refusals()
+
+
+def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
+    """End the waits whose time is up. After a venue's open, the strategy proposes again with the next price."""
+    for wait in risk.state.set_by("refusal") if event.observed_at >= risk.state.refusals.due else ():
+        if wait.until <= event.observed_at:
+            risk.lift("refusal", wait.instrument)
+    return ()
+
+
+def on_room_made(risk: Risk, event: PositionChanged | BreakerReset | RulesChanged) -> Iterable[Event]:
+    """End every wait, as there may be room now. The reset of a breaker that only alerts changes nothing."""
+    if risk.state.constraints and (type(event) is not BreakerReset or event.action != "alert"):
+        risk.lift_all("refusal")
+    return ()
+
+
+def on_position_wanted(risk: Risk, event: PositionWanted) -> Iterable[Event]:
+    """End a wait for bars: it was for the last signal."""
+    wait = risk.state.constraint("refusal", event.instrument)
+    if wait and wait.until_bar < NEVER:
+        risk.lift("refusal", event.instrument)
+    return ()
+
+
+def on_confirmation_requested(risk: Risk, event: ConfirmationRequested) -> Iterable[Event]:
+    """Keep the strategy from proposing the same side again while a person decides."""
+    if not event.request:
+        k = risk.lead_of[event.instrument]
+        side = risk.view.strategy.signals[k].proposed
+        risk.impose(Constraint("confirmation", "a person decides", "confirm", risk.view.instruments[k], side=side))
+    return ()
+
+
+def on_trade_approved(risk: Risk, event: TradeApproved) -> Iterable[Event]:
+    """End the wait for a confirmation. Count entries per day, each once, however many child orders it takes."""
+    state = risk.state
+    if event.request:
+        risk.lift("refusal", event.instrument)
+    if not event.reduce_only:
+        risk.lift("confirmation", risk.view.instruments[risk.lead_of[event.instrument]])
+        day = event.observed_at // NS_PER_DAY
+        state.orders_today, state.day = state.orders_today + 1 if day == state.day else 1, day
+    return ()

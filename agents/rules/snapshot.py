@@ -1,0 +1,106 @@
+"""How state is saved, and how a saved state follows a change in the book's instruments."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, ClassVar, Protocol, Self, TypeVar
+
+import msgspec
+import numpy as np
+from msgspec.structs import asdict
+
+NEVER = 2**63 - 1
+"""A time that is never reached."""
+
+
+def _to_wire(value: object) -> object:
+    if isinstance(value, np.ndarray):
+        return [value.dtype.str, list(value.shape), value.tobytes()]
+    raise NotImplementedError(f"no encoding for {type(value).__name__}")
+
+
+def _from_wire(kind: type, value: Any) -> object:  # noqa: ANN401 # any value that msgpack decodes
+    if kind is np.ndarray:
+        dtype, shape, data = value
+        return np.frombuffer(data, np.dtype(dtype)).reshape(shape).copy()
+    raise NotImplementedError(f"no decoding for {kind.__name__}")
+
+
+_encoder = msgspec.msgpack.Encoder(enc_hook=_to_wire, decimal_format="string")
+R = TypeVar("R", bound=msgspec.Struct)
+K = TypeVar("K")
+T = TypeVar("T")
+
+
+class Indexed(Protocol):
+    """A record about one instrument, given by its index in the book."""
+
+    index: int
+
+
+Placed = TypeVar("Placed", bound=Indexed)
+
+
+def pack(state: msgspec.Struct) -> bytes:
+    """Encode a state record. Maps keep their order, which is part of the state."""
+    return _encoder.encode(state)
+
+
+def unpack(data: bytes, kind: type[R]) -> R:
+    """Decode the output of `pack`."""
+    return msgspec.msgpack.Decoder(kind, dec_hook=_from_wire).decode(data)
+
+
+class Moves:
+    """Maps the instruments of a saved state to the current book, whose settings may have changed since."""
+
+    def __init__(self, saved: Sequence[str], now: Sequence[str]) -> None:
+        """Take the saved and the current instrument ids, each in the book's order at the time."""
+        places = {name: place for place, name in enumerate(now)}
+        self.place_of = {old: places[name] for old, name in enumerate(saved) if name in places}
+        """Saved index to current index, without instruments that have left the book."""
+
+    def rows(self, saved: np.ndarray, fresh: np.ndarray) -> np.ndarray:
+        """Return `fresh` with the saved value or row of each instrument that is still in the book."""
+        for old, now in self.place_of.items():
+            fresh[now] = saved[old]
+        return fresh
+
+    def indexed(self, saved: Mapping[K, Placed]) -> dict[K, Placed]:
+        """Return the records whose instrument is still in the book, each with its current index."""
+        kept = {key: record for key, record in saved.items() if record.index in self.place_of}
+        for record in kept.values():
+            record.index = self.place_of[record.index]
+        return kept
+
+    def items(self, saved: Sequence[T], fresh: Sequence[T]) -> list[T]:
+        """Return `fresh` with the saved item of each instrument that is still in the book."""
+        moved = list(fresh)
+        for old, now in self.place_of.items():
+            moved[now] = saved[old]
+        return moved
+
+
+class State(msgspec.Struct, kw_only=True, dict=True):
+    """What an agent, or one of its modules, remembers. `due` is the time of the next clock tick that it needs, in ns.
+
+    A cached property is an index over the fields. It is no part of a snapshot.
+    """
+
+    by_instrument: ClassVar[tuple[str, ...]] = ()
+    """Fields with one value or row per instrument, in the book's order."""
+
+    due: int = NEVER
+
+    def parts(self) -> dict[str, State]:
+        """Return the states of the modules, by the name of their field."""
+        return {name: value for name, value in asdict(self).items() if isinstance(value, State)}
+
+    def move(self, fresh: Self, moves: Moves) -> None:
+        """Put a saved state into the current order of instruments. A new instrument gets its values from `fresh`."""
+        for name in self.by_instrument:
+            value = getattr(self, name)
+            arranged = moves.rows if isinstance(value, np.ndarray) else moves.items
+            setattr(self, name, arranged(value, getattr(fresh, name)))
+        for name, part in self.parts().items():
+            part.move(getattr(fresh, name), moves)

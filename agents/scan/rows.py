@@ -1,0 +1,180 @@
+"""Applies market events to the state: a span of rows that no agent answers in one pass, or a single row."""
+
+from __future__ import annotations
+
+from quorum.agents.frame import BAR, Columns, Floats, Ints
+from quorum.agents.rules.indicators import ema_side, step
+from quorum.agents.rules.kernels import in_place, inlined
+from quorum.agents.rules.limits import equity_with, is_later, is_limited, is_whole, losses
+from quorum.agents.rules.records import (
+    DAY_START,
+    FLASH_MOVE,
+    HIGHEST,
+    PRICE,
+    WAKES_STRATEGY,
+    Row,
+    row_of,
+    settings_of,
+    store_row,
+)
+from quorum.agents.scan.layout import Arrays, NoteBuffer, Terms, Watch, bounds_of, store_seen, terms_of
+from quorum.agents.scan.touch import touches
+from quorum.schemas.base import NS_PER_DAY
+
+MAX_NOTES = 2048
+"""Maximum number of clock ticks that one scan notes."""
+
+
+# One row
+
+
+@inlined
+def weigh(
+    row: Row,
+    k: int,
+    now: int,
+    last: tuple[float, int],
+    peak: float,
+    terms: Terms,
+    prices: Floats,
+    seen: Ints,
+    exposures: Floats,
+    cash: float,
+) -> tuple[float, float, int]:
+    """Return the highest equity up to a row, the equity that was checked, and the bits of broken limits.
+
+    `last` is the instrument's price before the row, and its time. Equity is checked once every instrument held has a
+    price of the same time. If one of them gets none, the equity so far is checked when time moves on.
+    """
+    equity, is_judged = 0.0, False
+    if is_limited(terms.limits):
+        if is_whole(k, now, seen, exposures):
+            equity, is_judged = equity_with(k, row.price, prices, exposures, cash), True
+        elif is_later(now, seen, last[1]):
+            equity, is_judged = equity_with(k, last[0], prices, exposures, cash), True
+    bits = FLASH_MOVE if row.closes != 0.0 and abs(row.closed.move) * 100.0 > terms.limits.move else 0
+    if is_judged:
+        peak = max(peak, equity)
+        bits |= losses(equity, peak, terms.day_start, terms.limits, terms.open_until, now)
+    return peak, equity, bits
+
+
+@inlined
+def wakes(row: Row, terms: Terms) -> int:
+    """Return WAKES_STRATEGY if a row closes a bar that the strategy waits for, or on which its EMAs cross; else 0."""
+    if row.closes == 0.0:
+        return 0
+    c = row.closed
+    has_crossed = ema_side(c.bars, c.ema_fast, c.ema_slow, terms.ema_bars) != terms.ema_side
+    return WAKES_STRATEGY if has_crossed or c.bars >= terms.wake_bar else 0
+
+
+@in_place
+def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
+    """Apply row `i`. Return the bits of what it leads to, and the equity that was checked."""
+    kind, instrument, number, occurred_at, observed_at, values = frame
+    rows, seen, settings, _, _, prices, marks, _, _, exposures = state
+    k = instrument[i]
+    terms = terms_of(k, state)
+    row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings))
+    now, last = observed_at[i], (prices[k], seen[k, 0])
+    peak, equity, broken = weigh(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash)
+    store_row(rows, k, row)
+    store_seen(seen, k, observed_at[i], kind[i], number[i], int(values[i, 5]), occurred_at[i])
+    marks[HIGHEST] = peak
+    return wakes(row, terms) | broken, equity
+
+
+# A span
+
+
+@inlined
+def skip_rows(
+    frame: Columns, state: Arrays, cash: float, watch: Watch, lo: int, hi: int, before: int
+) -> tuple[int, bool]:
+    """Apply rows of one instrument from `lo` on, as long as they need no decision and are observed before `before`.
+
+    Returns the index of the first row that was not applied, and whether an agent or the venue has to answer it.
+    """
+    kind, instrument, number, occurred_at, observed_at, values = frame
+    rows, seen, settings, _, _, prices, marks, _, _, exposures = state
+    fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
+    terms = terms_of(k, state)
+    row, peak, wake, bound = row_of(rows, k), marks[HIGHEST], watch.wake_at[k], bounds_of(watch.bounds, k)
+    last = prices[k], seen[k, 0]
+    while i < hi and instrument[i] == k and observed_at[i] < before:
+        after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
+        high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash)
+        needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
+        if needs_answer:
+            break
+        row, peak, last = after, high, (after.price, observed_at[i])
+        i += 1
+        # Most ticks close no bar. Their own loop carries no indicators, so what it changes stays in registers.
+        while i < hi and kind[i] != BAR and instrument[i] == k and observed_at[i] < before:
+            after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
+            if after.closes != 0.0 or touches(kind[i], occurred_at[i], values, i, wake, bound):
+                break
+            high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash)
+            if broken:
+                break
+            row, peak, last = Row(after.price, 0.0, row.closed, after.forming), high, (after.price, observed_at[i])
+            i += 1
+    if i > lo:
+        store_row(rows, k, row)
+        store_seen(seen, k, observed_at[i - 1], kind[i - 1], number[i - 1], int(values[i - 1, 5]), occurred_at[i - 1])
+        marks[HIGHEST] = peak
+    return i, needs_answer
+
+
+@inlined
+def note(notes: NoteBuffer, n: int, row: int, tick: int, rows: Floats) -> None:
+    """Note a clock tick before a row."""
+    notes.ticks[n, 0], notes.ticks[n, 1] = row, tick
+    for k in range(len(rows)):
+        notes.prices[n, k] = rows[k, PRICE]
+
+
+@inlined
+def begin_day(state: Arrays, cash: float) -> None:
+    """Record the book's equity at midnight."""
+    state.marks[DAY_START] = equity_with(0, state.prices[0], state.prices, state.exposures, cash)
+
+
+@in_place
+def scan(
+    frame: Columns,
+    state: Arrays,
+    cash: float,
+    watch: Watch,
+    span: tuple[int, int, int, int],
+    timers: tuple[int, int, int],
+    notes: NoteBuffer,
+) -> tuple[int, int]:
+    """Apply the rows of a span up to the first that an agent or the venue has to answer.
+
+    The span is its first row, its end row, its end time, and the next row that the book's own rule answers. The timers
+    are the time and the interval of the next equity mark, and the start of the next day, or NEVER if a breaker has to
+    be reset then. The scan notes the clock tick of each mark, and ends early when there is no room for another note.
+
+    Returns the index of the first row that was not applied, or the end row, and the number of clock ticks noted.
+    """
+    (lo, hi, until, answered), (mark_at, mark_every, day_at) = span, timers
+    observed_at, i, noted = frame.observed_at, lo, 0
+    while i < hi and observed_at[i] < until:
+        if mark_at >= observed_at[i]:
+            if i == answered:
+                break
+            before = until if mark_at >= until else mark_at + 1
+            i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, answered), before)
+            if needs_answer:
+                break
+            continue
+        if noted == len(notes.ticks):
+            break
+        if day_at == mark_at:  # a day begins at a mark
+            begin_day(state, cash)
+            day_at += NS_PER_DAY
+        note(notes, noted, i, mark_at, state.rows)
+        mark_at, noted = mark_at + mark_every, noted + 1
+    return i, noted

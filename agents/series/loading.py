@@ -1,0 +1,39 @@
+"""Finds the rule in a strategy file, and builds its graph for a book."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from quorum.agents.series.checks import checks_in
+from quorum.agents.series.define import Definition
+from quorum.agents.series.evaluate import described
+from quorum.agents.series.graph import Graph, rule_graph
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError
+from quorum.schemas.fields import as_name
+
+
+def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
+    """Return the rule among what a file defines. Raises BookError unless there is exactly one."""
+    rules = [each for each in defined.values() if isinstance(each, Definition) and each.role == "rule"]
+    if len(rules) != 1:
+        raise BookError(f"{code.file}: has {len(rules)} functions marked with @rule; mark exactly one")
+    return rules[0]
+
+
+def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
+    """Return the graph of a file's rule for a book. Raises BookError if they do not fit."""
+    if checks_in(defined) and code != book.risk.code:
+        raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")
+    rule, instruments = rule_in(code, defined), [each.id for each in book.instruments]
+    try:
+        return rule_graph(rule, book.strategy.settings, instruments, book.features.bar_s)
+    except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
+        raise BookError(f"{code.file}: {described(error)}") from None
+
+
+def printable(text: str) -> str:
+    """Return a user's text as an event may hold it. The address of an object would differ in an audit."""
+    return as_name(re.sub(r" at 0x[0-9a-fA-F]+", "", text))

@@ -1,0 +1,79 @@
+"""The contract of every agent: handle an event, answer with events, and keep everything else in its own state.
+
+A handler is a function `(agent, event) -> events` in the agent's package, and `agents.pipeline` lists them all. It may
+read any state through `agent.view`, and writes only `agent.state`. No agent holds another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import Any, ClassVar, Generic, TypeVar
+
+from msgspec.structs import replace
+
+from quorum.agents.rules.snapshot import Moves, State, pack, unpack
+from quorum.agents.state.view import View
+from quorum.schemas.base import Event, derived_id
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.fields import MAX_NOTE_CHARS
+
+E = TypeVar("E", bound=Event)
+S = TypeVar("S", bound=State)
+
+
+class Agent(Generic[S]):
+    """The owner of one part of a book's state. It also holds what follows from the book's settings."""
+
+    name: ClassVar[str]
+    """Name of its package, and of its state in the view."""
+    state: S
+
+    def __init__(self, view: View, state: S) -> None:
+        """Start from an initial state."""
+        self.view, self.book = view, view.book
+        self.index_of, self.listings, self.lead_of = view.index_of, view.listings, view.lead_of
+        self.author = f"{view.book.name}/{self.name}"
+        self.answered: dict[str, int] = {}
+        """Number of answers by cause. The desk clears it after each journal entry."""
+        self._use(state)
+
+    def _use(self, state: S) -> None:
+        self.state = state
+        self.view.show(self.name, state)
+
+    def emit(self, kind: type[E], cause: Event, /, key: str = "", **fields: Any) -> E:  # noqa: ANN401
+        """Create a derived event. Its id follows from the cause, the book, this agent and the index of the answer."""
+        fields["id"], fields["key"] = "", key or self.book.name
+        fields["occurred_at"] = fields["observed_at"] = 0
+        return self.derive(kind(**fields), cause)
+
+    def refusal(self, command: Event, text: str) -> AlertRaised:
+        """Create the warning that a command has no effect."""
+        return self.emit(AlertRaised, command, severity="warning", text=text[:MAX_NOTE_CHARS], refuses=command.id)
+
+    def derive(self, draft: E, cause: Event) -> E:
+        """Complete a draft, which has its key and its own fields, as a derived event. Cheaper than `emit`."""
+        cause_id, at = cause.id, cause.observed_at
+        index = self.answered[cause_id] = self.answered.get(cause_id, -1) + 1
+        event_id, book = derived_id(cause_id, self.author, index), self.book.name
+        return replace(draft, id=event_id, occurred_at=at, observed_at=at, book=book, seq=cause.seq, cause=cause_id)
+
+    def snapshot(self) -> bytes:
+        """Encode the state."""
+        return pack(self.state)
+
+    def restore(self, data: bytes, moves: Moves, modules_off: Container[str] = ()) -> None:
+        """Continue from a snapshot.
+
+        A module that is off, or was off when the snapshot was taken, keeps its initial state.
+        """
+        saved, fresh = unpack(data, type(self.state)), self.state
+        saved.move(fresh, moves)
+        for name, part in fresh.parts().items():
+            if name in modules_off:
+                setattr(saved, name, part)
+        self._use(saved)
+        self.restored(moves)
+
+    def restored(self, moves: Moves) -> None:
+        """Rebuild the values that are derived from the state."""

@@ -1,0 +1,66 @@
+"""What a pre-trade check is given, and what it answers. Optional agents add checks of their own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from decimal import Decimal
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.agents.rules.calendar import Calendar
+from quorum.agents.rules.money import ZERO
+from quorum.agents.rules.sizing import Bound, Reason, Sizing
+from quorum.agents.state.view import View
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.events.decisions import Checked, TradeProposed
+
+
+class Entry(msgspec.Struct):
+    """An entry that is being checked."""
+
+    view: View
+    is_trial: bool
+    """Whether routing only compares listings. Checks that cannot tell listings apart wait for its choice."""
+    terms: TradeProposed | Sizing
+    """The proposal, or the sized entry if a person has just confirmed it."""
+    now: int
+    index: int
+    instrument: Instrument
+    side: int
+    price: Decimal
+    equity: Decimal
+    """What percentages refer to: the portfolio's equity, but at least zero."""
+    calendar: Calendar | None
+    adds_to: Decimal = ZERO
+    """Quantity that is held or in flight on this side of the instrument. `held` is its notional."""
+    held: Decimal = ZERO
+    passed: list[Checked] = []
+
+
+class Reading(msgspec.Struct, frozen=True, gc=False):
+    """What a check that rejects has found. It is turned into text only if it is logged."""
+
+    passed: bool
+    limit_value: object = ""
+    value: object = ""
+    limit: str = ""
+    """Name of the limit, if that is not the row's setting."""
+
+
+class Rejects(NamedTuple):
+    """A check that no smaller size would pass. Its name is the reason of the rejection."""
+
+    name: Reason
+    setting: str
+    measure: Callable[[Entry], Reading | None]
+    only: Callable[[Book], object] | None = None
+
+
+class Reduces(NamedTuple):
+    """A check that cuts the size. If less than a lot or `min_notional` is left, the entry is "too small"."""
+
+    name: str
+    setting: str
+    measure: Callable[[Entry, str], Iterable[Bound]]
+    only: Callable[[Book], object] | None = None

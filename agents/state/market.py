@@ -1,0 +1,101 @@
+"""What is known of the market: prices, indicators, and the texts that have been vetted."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+
+from quorum.agents.frame import Floats
+from quorum.agents.rules.records import PRICE
+from quorum.agents.rules.snapshot import State
+from quorum.agents.text.gist import Gist
+from quorum.schemas.base import base_of
+from quorum.schemas.book.book import Book
+
+
+class Quote(NamedTuple):
+    """The best bid and ask, and their time at the source."""
+
+    bid: float
+    ask: float
+    occurred_at: int
+
+
+class ComparedText(msgspec.Struct, kw_only=True):
+    """A text kept for comparison. While it waits, `reason` says why and `expires_at` until when."""
+
+    id: str
+    key: str
+    source: str
+    observed_at: int
+    sentiment: float
+    claims: tuple[str, ...] = ()
+    """Kinds of claims that the text makes."""
+    sketch: bytes = b""
+    """Feature vector, see `agents.text.similarity`; empty if the book compares only words."""
+    gist: Gist | None = None
+    """None if the book compared neither facts nor meaning when the text came."""
+    reason: str = ""
+    expires_at: int = 0
+
+
+class IngestionState(State, kw_only=True):
+    """`seen` maps the fingerprint of a text's words to the time at which it was first observed, oldest first.
+
+    If the text does not concern all instruments, there is an entry `FINGERPRINT/INSTRUMENT` for each that it concerns.
+    """
+
+    seen: dict[str, int]
+    vetted: list[ComparedText] = msgspec.field(default_factory=list)
+    """Vetted texts, oldest first; empty if the book compares only words."""
+    waiting: dict[str, ComparedText] = msgspec.field(default_factory=dict)
+    """Waiting texts by id, oldest first."""
+    names: dict[str, str] = msgspec.field(default_factory=dict)
+    """Skeleton of each vetted source's name to the name, if the book does not list its sources."""
+
+
+class Tone(NamedTuple):
+    """The sentiment of a vetted text, and the weight of its source."""
+
+    observed_at: int
+    key: str
+    score: float
+    weight: float
+
+
+class MarketState(State, kw_only=True):
+    """`rows` is float64[instruments, COLUMNS]; `seen` is int64[instruments, 5], the SEEN_ values of the last event."""
+
+    by_instrument = ("rows", "seen", "quotes")
+
+    rows: np.ndarray
+    seen: np.ndarray
+    quotes: list[Quote | None]
+    """Last quote by instrument, however old. Only a book with a price collar keeps them."""
+    ids: dict[str, str] = {}
+    """Id of each instrument's last event, if its producer assigned it."""
+    tones: list[Tone] = []
+    """Vetted texts within the window, oldest first."""
+    ingestion: IngestionState
+
+    @property
+    def prices(self) -> Floats:
+        """Last prices, by instrument."""
+        return self.rows[:, PRICE]
+
+
+def names(key: str, instrument: str) -> bool:
+    """Return whether a text's key is the instrument or its base."""
+    return key in (instrument, base_of(instrument))
+
+
+def bars_needed(book: Book) -> int:
+    """Return how many bars of an instrument must close before the book's rule gives a signal.
+
+    A rule from a file has indicators of its own. It needs only the ATR from here, for the book's stop and target.
+    """
+    if not isinstance(book.strategy.rule, str):
+        return book.features.atr
+    return book.features.ema_slow if book.strategy.rule == "ema_cross" else 1

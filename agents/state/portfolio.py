@@ -1,0 +1,95 @@
+"""The book's accounts."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from functools import cached_property
+
+import msgspec
+import numpy as np
+
+from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, plain, subtract
+from quorum.agents.rules.position import OpenTrade, Position
+from quorum.agents.rules.snapshot import State
+from quorum.schemas.base import derived_id
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.control import ClockTicked
+
+
+class Totals(msgspec.Struct, kw_only=True):
+    """Sums over every `TradeClosed`. A trade that breaks even counts as a loss."""
+
+    wins: int = 0
+    losses: int = 0
+    won_pct: float = 0.0
+    """Sum of the winners' returns."""
+    lost_pct: float = 0.0
+    """Sum of the losers' returns, as a positive number."""
+
+
+class PortfolioState(State, kw_only=True):
+    """`due` is the time of the next equity mark."""
+
+    by_instrument = ("positions", "trades", "exposures")
+
+    cash: Decimal
+    positions: list[Position]
+    trades: list[OpenTrade]
+    """Current round trip, by instrument."""
+    exposures: np.ndarray
+    """float64[instruments]: quantity times multiplier, for the kernels that watch equity. So is `cash_float`."""
+    cash_float: float
+    realised: Decimal = ZERO
+    fees: Decimal = ZERO
+    totals: Totals = msgspec.field(default_factory=Totals)
+    side_before: int = 0
+    """Side of the position before the last `PositionChanged`."""
+    trade_pnl: Decimal | None = None
+    """PnL after fees of the round trip that the last `PositionChanged` has ended, if it has ended one."""
+
+    @cached_property
+    def held(self) -> set[int]:
+        """The instruments that have a position."""
+        return {k for k, position in enumerate(self.positions) if position.quantity}
+
+    def quantity(self, index: int) -> Decimal:
+        """Return the signed quantity held in the book's `index`-th instrument."""
+        return self.positions[index].quantity
+
+
+class Accounts(msgspec.Struct, frozen=True, gc=False):
+    """The accounts between two bookings. With prices, they give the book's equity."""
+
+    book: str
+    author: str
+    cash: Decimal
+    realised: Decimal
+    fees: Decimal
+    held: list[tuple[int, Decimal, Decimal, Decimal]]
+    """Index, quantity, cost and multiplier of each open position."""
+
+    def marked(self, tick: ClockTicked, prices: Sequence[float]) -> EquityMarked:
+        """Return the book's equity at a clock tick, given the last prices by then. It is the tick's only answer."""
+        equity, unrealised, gross = self.cash, ZERO, ZERO
+        for k, quantity, cost, multiplier in self.held:
+            notional = multiply(quantity, multiply(exact(prices[k]), multiplier))
+            gain, size = subtract(notional, cost), magnitude(notional)
+            equity = add(equity, notional)
+            unrealised = add(unrealised, gain) if unrealised else gain
+            gross = add(gross, size) if gross else size
+        return EquityMarked(
+            id=derived_id(tick.id, self.author, 0),
+            key=self.book,
+            occurred_at=tick.observed_at,
+            observed_at=tick.observed_at,
+            book=self.book,
+            seq=tick.seq,
+            cause=tick.id,
+            equity=plain(equity),
+            cash=self.cash,
+            unrealised_pnl=plain(unrealised),
+            realised_pnl=self.realised,
+            fees=self.fees,
+            gross_exposure=plain(gross),
+        )

@@ -1,0 +1,172 @@
+"""What risk knows: the constraints and limits in force, and what its breakers measure."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Literal, NamedTuple, Self
+
+import msgspec
+import numpy as np
+
+from quorum.agents.rules.authority import Authority
+from quorum.agents.rules.sizing import Sizing
+from quorum.agents.rules.snapshot import NEVER, Moves, State
+from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events.decisions import Breaker
+
+Source = Literal["operator", "breaker", "roll", "expiry", "settings", "confirmation", "refusal"]
+Effect = Literal["flat", "no_increase", "confirm", "none"]
+"""The book must be flat, may only reduce, needs a person's consent to increase, or is only told. None of these blocks a
+reduction or a stop."""
+
+
+class Constraint(msgspec.Struct, gc=False):
+    """Something that forbids: who has set it, why, on which instrument, what it allows, and until when."""
+
+    source: Source
+    reason: str
+    """For a breaker, its name."""
+    effect: Effect
+    instrument: str = ""
+    """Empty for the whole book. A breaker stays open if its instrument leaves the book."""
+    until: int = NEVER
+    """Time at which it ends, in ns; NEVER if only an event ends it."""
+    until_bar: int = NEVER
+    """For a refusal: the number of closed bars at which it ends."""
+    since: int = 0
+    """For an expiry: when it was set, in ns."""
+    side: int = 0
+    """For a confirmation: the side that awaits it."""
+    again: tuple[int, float] | None = None
+    """For a breaker: time and value of the last breach that has not been announced, which extends it."""
+
+    @property
+    def name(self) -> str:
+        """What tells it from the other constraints on its instrument. A newer one of the same name replaces it."""
+        return self.reason if self.source in ("operator", "breaker") else self.source
+
+
+class BreakersState(State, kw_only=True):
+    """`due` is the time of the next reset or midnight."""
+
+    marks: np.ndarray
+    """float64[2]: highest equity, and equity at midnight."""
+    open_until: np.ndarray
+    """int64[2]: times until which breaches of the drawdown and of the daily loss are ignored; 0 if they are not."""
+    midnight: int = NEVER
+    """Start of the next day, in ns; NEVER until the first clock tick."""
+    day_at: int = NEVER
+    """`midnight` if a scan can begin that day, because the book is marked then and no breaker resets; else NEVER."""
+    losing_streak: int = 0
+    failed_votes: int = 0
+    is_new_day: bool = False
+    """Whether a new day has begun since the daily loss breaker tripped, so that a loss on that day trips it again."""
+
+
+class RollingState(State, kw_only=True):
+    """The rolling windows."""
+
+    by_instrument = ("moves", "prices", "seen")
+
+    moves: np.ndarray
+    """float64[instruments, RING]: recent prices."""
+    prices: np.ndarray
+    """float64[instruments]: last prices."""
+    seen: np.ndarray
+    """int64[instruments, 2]: when the last price was observed, and when the newest occurred."""
+    equities: np.ndarray
+    """float64[RING]: equity over 24 hours."""
+    equity: np.ndarray
+    """float64[1]: the last equity that was checked."""
+
+
+class FillsState(State, kw_only=True):
+    """By instrument, the time and the price of its last fill."""
+
+    by_instrument = ("fills",)
+
+    fills: list[tuple[int, float]]
+
+
+class RatesState(State, kw_only=True):
+    """By breaker, whether each of the latest outcomes was bad, oldest first."""
+
+    outcomes: dict[Breaker, list[bool]]
+
+
+class SlippageState(State, kw_only=True):
+    """Prices by order, for the orders that the book remembers."""
+
+    expected: dict[str, tuple[str, float]]
+    """A price, or an entry and the signed distance from its first fill."""
+    first_fills: dict[str, float]
+
+
+class CustomState(State, kw_only=True):
+    """`due` is the time of the next equity mark or midnight."""
+
+    peak: float = 0.0
+    day: int = 0
+    day_start: float = 0.0
+    halted: dict[str, int]
+    """Breakers that have tripped or failed, each with the time from which it is checked again."""
+
+
+class Roll(NamedTuple):
+    """A position as it was when the book began to close it."""
+
+    quantity: Decimal
+    has_stop: bool
+    is_manual: bool
+
+
+class ExpiryState(State, kw_only=True):
+    """`due` is the time at which the next future is closed."""
+
+    expiring: list[str]
+    """Futures that have reached that time."""
+    rolls: dict[str, Roll]
+    """Those of them whose position is still closing."""
+
+
+class RiskState(State, kw_only=True):
+    """`due` is the time at which the next confirmation expires."""
+
+    limits: RiskSettings
+    """The limits in force: the book's, with the operators' changes."""
+    exact: dict[str, Decimal] = {}
+    """Those of them that are numbers and are set, as decimals."""
+    changes: dict[str, float] = {}
+    """Limits that operators have changed since the start, by name."""
+    constraints: dict[str, dict[str, Constraint]] = {}
+    """By instrument and name. The instrument of the whole book's is empty."""
+    day: int = 0
+    orders_today: int = 0
+    waiting: dict[str, Sizing] = {}
+    """Trades that await a person's confirmation, by the id of the `ConfirmationRequested`."""
+    authority: Authority
+    refusals: State
+    """Its `due` is the time at which the next wait for a venue to open ends."""
+    expiry: ExpiryState
+    breakers: BreakersState
+    rolling: RollingState
+    fills: FillsState
+    gaps: State
+    rates: RatesState
+    slippage: SlippageState
+    custom: CustomState
+
+    def move(self, fresh: Self, moves: Moves) -> None:
+        """Drop the trades that await confirmation in instruments that have left the book."""
+        self.waiting = moves.indexed(self.waiting)
+        super().move(fresh, moves)
+
+    def constraint(self, name: str, instrument: str = "") -> Constraint | None:
+        """Return a constraint if it is in force."""
+        named = self.constraints.get(instrument)
+        return named.get(name) if named else None
+
+    def set_by(self, source: Source) -> list[Constraint]:
+        """Return the constraints from one source, those of the whole book first."""
+        found = [each for named in self.constraints.values() for each in named.values() if each.source == source]
+        return sorted(found, key=lambda each: bool(each.instrument))

@@ -1,0 +1,248 @@
+"""One view of a book: its settings, the state of every owner, and the questions that take several states to answer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from decimal import Decimal
+from math import fsum
+from typing import NamedTuple, get_args
+
+from msgspec.structs import replace
+
+from quorum.agents.rules.calendar import calendars
+from quorum.agents.rules.limits import fall_pct
+from quorum.agents.rules.margin import Holding
+from quorum.agents.rules.money import ZERO, add, exact, multiply, negative, subtract, total
+from quorum.agents.rules.order import SIGN
+from quorum.agents.rules.records import PRICE, SEEN_OCCURRED_AT
+from quorum.agents.rules.snapshot import State
+from quorum.agents.state.market import MarketState, names
+from quorum.agents.state.orders import OrdersState
+from quorum.agents.state.portfolio import PortfolioState
+from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
+from quorum.agents.state.strategy import Managed, StrategyState
+from quorum.agents.state.voting import VotingState
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.verdicts import TextPart
+
+MARKET = "market"
+"""Key of texts about the whole market. Any other key that is not the instrument's may be another company's."""
+_FLAT_RANK = {source: rank for rank, source in enumerate(get_args(Source))}
+
+
+class Panel(NamedTuple):
+    """The voters of one question."""
+
+    voters: tuple[str, ...]
+    """Who votes, in the order of `analysts.models`."""
+    asked: tuple[str, ...]
+    """Who is asked, apart from the screening model."""
+    shadows: tuple[str, ...] = ()
+    """Whose answers are only measured."""
+
+
+class View:
+    """What every agent may read. Only its owner writes a state, and a test checks that after every handler."""
+
+    market: MarketState
+    voting: VotingState
+    strategy: StrategyState
+    risk: RiskState
+    orders: OrdersState
+    portfolio: PortfolioState
+
+    def __init__(self, book: Book) -> None:
+        """Start without states. Each agent adds its own."""
+        self.book = book
+        self.instruments = tuple(each.id for each in book.instruments)
+        self.index_of = {name: k for k, name in enumerate(self.instruments)}
+        self.listings = book.listings
+        self.lead_of = {name: self.listings[k][0] for name, k in self.index_of.items()}
+        """Index of the instrument whose signal trades this one: its own, unless it is routed."""
+        self.calendars = calendars(book)
+        self.states: dict[str, State] = {}
+        """Every agent's state by its name, also those of optional agents."""
+        self.changed: set[int] = set()
+        """Instruments whose target, constraints, position or orders the current journal entry has changed.
+
+        It is the one thing that every agent writes: each adds the instruments that it changes.
+        """
+        models = book.analysts.models
+        panel = Panel(models, tuple([name for name in models if name != book.analysts.screen]))
+        self.panel: Callable[[str], Panel] = lambda _: panel
+        """Returns the voters of a question, by its id. A rollout replaces it."""
+
+    def show(self, name: str, state: State) -> None:
+        """Make an agent's state readable."""
+        self.states[name] = state
+        setattr(self, name, state)
+
+    # Prices and accounts
+
+    def price(self, index: int) -> float:
+        """Return the last price of the book's `index`-th instrument; zero if none is known."""
+        price: float = self.market.rows.item(index, PRICE)
+        return price
+
+    def priced_at(self, index: int) -> int:
+        """Return when the instrument's last price occurred at its source, however late it was delivered."""
+        at: int = self.market.seen.item(index, SEEN_OCCURRED_AT)
+        return at
+
+    def unit(self, index: int) -> Decimal:
+        """Return the notional of one unit at the last price; zero if no price is known."""
+        return multiply(exact(self.market.rows.item(index, PRICE)), self.book.instruments[index].multiplier)
+
+    def equity(self) -> Decimal:
+        """Return cash plus all positions at the last prices."""
+        portfolio = self.portfolio
+        equity = portfolio.cash
+        for k in sorted(portfolio.held):
+            equity = add(equity, multiply(portfolio.positions[k].quantity, self.unit(k)))
+        return equity
+
+    def float_equity(self) -> float:
+        """Return equity as the kernels sum it, in float64."""
+        portfolio, price = self.portfolio, self.market.rows.item
+        equity = portfolio.cash_float
+        for k in sorted(portfolio.held):
+            equity += portfolio.exposures.item(k) * price(k, PRICE)
+        return equity
+
+    def loss_pct(self, mark: int) -> float:
+        """Return the loss since a mark, HIGHEST or DAY_START. A mark is maintained only if its breaker is on."""
+        return fall_pct(self.float_equity(), self.risk.breakers.marks.item(mark))
+
+    def holding(self, index: int) -> Holding:
+        """Return the position in an instrument at its last price."""
+        position = self.portfolio.positions[index]
+        return Holding(self.book.instruments[index], position.quantity, position.cost, exact(self.price(index)))
+
+    # Positions and orders. An order that is working or being canceled counts as possibly filled.
+
+    def active(self) -> list[int]:
+        """Return the instruments that have a position or orders, in the book's order."""
+        orders = self.orders
+        active = self.portfolio.held.union(orders.working_in)
+        if orders.schedules:
+            active.update(each.index for each in orders.schedules.values())
+        return sorted(active)
+
+    def open_on(self, index: int, side: int) -> Decimal:
+        """Return the quantity that the book holds on a side, plus what working entries may still add."""
+        held = self.portfolio.positions[index].quantity
+        quantity = max(held if side > 0 else negative(held), ZERO)
+        for order in self.orders.under_way(index):
+            if order.role == "entry" and SIGN[order.side] == side:
+                quantity = add(quantity, order.left)
+        return quantity
+
+    def most(self, index: int) -> Decimal:
+        """Return the largest position, on either side, that holdings and working orders may lead to."""
+        return max(self.open_on(index, 1), self.open_on(index, -1))
+
+    def at_stake(self, index: int, side: int) -> Decimal:
+        """Return the part of `open_on` that no working exit closes.
+
+        A partial exit is not relied on, and neither is an exit for an entry that was sent after it.
+        """
+        held = self.portfolio.positions[index].quantity
+        quantity = max(held if side > 0 else negative(held), ZERO)
+        for order in self.orders.under_way(index):
+            if order.role == "entry" and SIGN[order.side] == side:
+                quantity = add(quantity, order.left)
+            elif order.closes_all and SIGN[order.side] == -side:
+                quantity = max(subtract(quantity, order.left), ZERO)
+        return quantity
+
+    def leaning(self, index: int, side: int) -> Decimal:
+        """Return the most that an instrument may add to a side. A hedge counts once it has filled, until it exits."""
+        orders = self.orders.under_way(index)
+        exits = total(order.left for order in orders if order.role == "exit" and SIGN[order.side] == side)
+        hedge = max(subtract(multiply(self.portfolio.quantity(index), -side), exits), ZERO)
+        return multiply(subtract(self.open_on(index, side), hedge), self.unit(index))
+
+    def is_kept(self, position: Managed) -> bool:
+        """Return whether the book holds a position and is not leaving it."""
+        k, side = position.index, position.side
+        return self.orders.sides[k] == side and self.portfolio.quantity(k) * side > ZERO
+
+    def is_manual(self, index: int) -> bool:
+        """Return whether the strategy leaves an instrument alone: an operator trades it, or another listing does."""
+        return self.listings[index][0] != index or self.instruments[index] in self.strategy.manual
+
+    # Constraints
+
+    def constraints_on(self, index: int) -> list[Constraint]:
+        """Return the constraints on an instrument, those of the whole book first.
+
+        A breaker that closes or asks covers every listing of a symbol, so that routing is no way around it.
+        """
+        constraints = self.risk.constraints
+        if not constraints:
+            return []
+        found = list(constraints.get("", {}).values())
+        for k in self.listings[index]:
+            named = constraints.get(self.instruments[k], {}).values()
+            found += [
+                each for each in named if k == index or (each.source == "breaker" and each.effect != "no_increase")
+            ]
+        return found
+
+    def kept_flat_by(self, index: int, *, but: Source | None = None) -> Constraint | None:
+        """Return the most specific constraint that keeps an instrument flat, ignoring those from the source `but`."""
+        if not self.risk.constraints:
+            return None
+        flat = [each for each in self.constraints_on(index) if each.effect == "flat" and each.source != but]
+        return max(flat, key=lambda each: _FLAT_RANK[each.source], default=None)
+
+    def open_breaker(self, index: int, *effects: Effect) -> str:
+        """Return the first open breaker that has one of these effects on an instrument, or an empty string."""
+        for each in self.constraints_on(index) if self.risk.constraints else ():
+            if each.source == "breaker" and each.effect in effects:
+                return each.reason
+        return ""
+
+    # Texts
+
+    def concerns(self, key: str, instrument: str) -> bool:
+        """Return whether a text's key names the instrument, its base, or none of the book's instruments."""
+        return names(key, instrument) or not any(names(key, other) for other in self.instruments)
+
+    def tone(self, instrument: str, now: int) -> tuple[int, float]:
+        """Return the number of vetted texts about an instrument within the window, and their mean score.
+
+        A text is weighted by its source, and by half / (half + age). That is 1/2 at the half-life, like exponential
+        decay, but exact on every machine. If all weights are 0, so is the mean.
+        """
+        if not self.market.tones:
+            return 0, 0.0
+        settings = self.book.text
+        oldest = now - settings.window_min * NS_PER_MIN
+        recent = [
+            each for each in self.market.tones if each.observed_at >= oldest and self.concerns(each.key, instrument)
+        ]
+        weights = [each.weight if settings.source_weights else 1.0 for each in recent]
+        if half := (settings.half_life_min or 0) * NS_PER_MIN:
+            weights = [w * (half / (half + (now - each.observed_at))) for w, each in zip(weights, recent, strict=True)]
+        whole = fsum(weights)
+        return len(recent), fsum(
+            w * each.score for w, each in zip(weights, recent, strict=True)
+        ) / whole if whole else 0.0
+
+    def text_parts(self, instrument: str, now: int) -> list[TextPart]:
+        """Return the newest vetted texts about an instrument, newest first."""
+        oldest = now - self.book.text.window_min * NS_PER_MIN
+        prompt = self.book.analysts.prompt
+        most = 0 if prompt and "texts" not in prompt.shows else self.book.text.max_texts
+        parts: list[TextPart] = []
+        for t in reversed(self.voting.questions.texts):
+            if len(parts) == most:
+                break
+            if t.vetted and t.observed_at >= oldest and self.concerns(t.key, instrument):
+                part = TextPart(
+                    cites=t.id, observed_at=t.observed_at, source=t.source, text=t.text, sentiment=t.sentiment
+                )
+                parts.append(part if t.key == MARKET or names(t.key, instrument) else replace(part, about=t.key))
+        return parts

@@ -1,0 +1,146 @@
+"""What is known of the questions to the voters, their answers, and how these turned out."""
+
+from __future__ import annotations
+
+from typing import Self
+
+import msgspec
+import numpy as np
+
+from quorum.agents.rules.accuracy import NO_OUTCOMES, Accuracy, calibrated
+from quorum.agents.rules.scorecards import Scorecards
+from quorum.agents.rules.snapshot import NEVER, Moves, State
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.decisions import ConsensusReached, Vote
+from quorum.schemas.events.rollout import VOTING, ModelStageChanged
+from quorum.schemas.events.verdicts import Action, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.fields import Regime
+
+
+class SeenText(msgspec.Struct, kw_only=True):
+    """A text that the book has received; `vetted` once it has passed the fact check."""
+
+    id: str
+    key: str
+    observed_at: int
+    source: str
+    text: str
+    sentiment: float = 0.0
+    vetted: bool = False
+
+
+class QuestionsState(State, kw_only=True):
+    """`due` is the time of the next scheduled question."""
+
+    by_instrument = ("asked_at", "asked_price", "news_asked_at")
+
+    asked_at: np.ndarray
+    """int64[instruments]: time of the last market event at the last question. Only newer data leads to a new
+    question."""
+    asked_price: np.ndarray
+    """float64[instruments]: price at the last question, 0 if there was none."""
+    news_asked_at: list[int]
+    """Time of the last question on news, by instrument."""
+    texts: list[SeenText]
+    """Texts within the window, oldest first, at most `MAX_SEEN_TEXTS`."""
+
+
+class ScreenState(State, kw_only=True):
+    """`due` is the next deadline of the screening model."""
+
+    asked: dict[str, VerdictRequested]
+    """Questions that the screening model has not answered yet, by question id."""
+
+
+class OpenQuestion(msgspec.Struct, kw_only=True):
+    """A question that is waiting for verdicts."""
+
+    instrument: str
+    deadline_at: int
+    models: list[str]
+    votes: dict[str, Vote]
+    verdicts: dict[str, VerdictGiven]
+    weights: dict[str, int] = {}
+    """Weight of each model's vote when the question was asked; empty if all votes weigh the same."""
+    price: float = 0.0
+    """Price of the instrument, as shown in the question."""
+    atr: float = 0.0
+
+
+class ConsensusState(State, kw_only=True):
+    """Open questions by id, in the order in which they were asked."""
+
+    open: dict[str, OpenQuestion]
+    accuracy: dict[str, Accuracy] = msgspec.field(default_factory=dict)
+    """Measured accuracy by model, if votes depend on it."""
+    screening: dict[str, VerdictGiven | VerdictFailed | None] = msgspec.field(default_factory=dict)
+    """Questions that only the screening model has been asked, if it also votes, with its answer or None."""
+    alerted_at: dict[str, int] = msgspec.field(default_factory=dict)
+    """Time of the last disagreement alert by instrument, in ns."""
+
+    def counted(self, event: VerdictGiven, book: Book) -> tuple[Action, float]:
+        """Return the action and confidence that a verdict counts as. Below the book's minimum, it counts as HOLD."""
+        settings, confidence = book.consensus, event.confidence
+        if settings.calibrate and event.action != "HOLD":  # HOLD predicts nothing to calibrate by
+            confidence = calibrated(confidence, self.accuracy.get(event.model, NO_OUTCOMES), settings.prior_outcomes)
+        return event.action if confidence >= settings.min_confidence else "HOLD", confidence
+
+
+class Prediction(msgspec.Struct, kw_only=True, order=True):
+    """A BUY or SELL that has not been measured yet. Predictions sort by the end of their horizon, then by age."""
+
+    until: int
+    number: int
+    """Number of predictions recorded before this one."""
+    id: str
+    index: int
+    model: str
+    action: Action
+    confidence: float
+    made_at: int
+    price: float
+    """Price of the instrument when the prediction became known."""
+    regime: Regime | None = None
+    """None unless the book has asked voters ever since the prediction."""
+    extremes: tuple[float, float] | None = None
+    """Highest and lowest price since the prediction, as of the last snapshot. `Excursions` has the current ones."""
+
+
+class OutcomesState(State, kw_only=True):
+    """`due` is the time of the next measurement."""
+
+    open: list[Prediction]
+    """Open predictions as a heap: the next one to measure is first."""
+    noted: int = 0
+    """Number of predictions so far."""
+    scorecards: Scorecards = msgspec.field(default_factory=Scorecards)
+
+    def move(self, fresh: Self, moves: Moves) -> None:
+        """Drop the predictions about instruments that have left the book."""
+        self.open = list(moves.indexed(dict(enumerate(self.open))).values())  # sorted, and so a heap
+        self.due = self.open[0].until if self.open else NEVER
+
+
+class VotingState(State, kw_only=True):
+    """The states of the modules."""
+
+    questions: QuestionsState
+    screen: ScreenState
+    consensus: ConsensusState
+    outcomes: OutcomesState
+
+
+def voting_setup(book: Book) -> tuple[object, ...]:
+    """Return who votes in a book, and by which rules. If either changes, earlier votes no longer count."""
+    return book.analysts.models, book.analysts.screen, book.consensus
+
+
+def is_voided(signal: ConsensusReached, change: ModelStageChanged) -> bool:
+    """Return whether a signal rests on a model that has now lost its vote."""
+    backers = [vote.model for vote in signal.votes if vote.action == signal.action and takes_side(vote)]
+    return change.stage not in VOTING and change.model in backers
+
+
+def takes_side(vote: Vote) -> bool:
+    """Return whether a vote counts: it is neither a failure nor an abstention."""
+    return not vote.failure and (vote.action != "HOLD" or vote.confidence > 0.0)

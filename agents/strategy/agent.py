@@ -1,0 +1,220 @@
+"""Turns signals into targets: the vote sets the bias, a rule picks the moment.
+
+In mode `consensus`, the book enters when both agree and exits when the vote turns. Mode `override` also acts at once on
+a very confident vote. Mode `advisory` follows the rule, and the vote can veto an entry.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from math import inf, isnan, nan
+
+import numpy as np
+
+from quorum.agents.frame import Floats
+from quorum.agents.rules.levels import atr_distance, nearest_stop, on_side
+from quorum.agents.rules.position import sign
+from quorum.agents.rules.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
+from quorum.agents.rules.sizing import conviction_of, entry_price
+from quorum.agents.rules.snapshot import NEVER, Moves
+from quorum.agents.series.evaluate import Runtime
+from quorum.agents.series.graph import Graph, Wanted
+from quorum.agents.series.loading import graph_of, printable
+from quorum.agents.state.agent import Agent
+from quorum.agents.state.market import bars_needed
+from quorum.agents.state.strategy import (
+    ANY_SIDE,
+    GO,
+    KEEP,
+    Answered,
+    Answers,
+    ExitsState,
+    ModelState,
+    RoutingState,
+    RuleState,
+    Signal,
+    StrategyState,
+    Target,
+)
+from quorum.agents.state.view import View
+from quorum.agents.strategy.ahead import Ahead
+from quorum.schemas.base import Event
+from quorum.schemas.book.model import model_of, model_sha256
+from quorum.schemas.events.decisions import PositionWanted, TradeProposed
+from quorum.schemas.events.decisions import Target as TargetName
+
+NO_LEVEL = (0.0, inf)
+"""A row of `ExitsState.levels` that no price reaches."""
+_VOTED = {"BUY": 1, "SELL": -1, "HOLD": 0}
+_NO_TERMS = Wanted(1.0)
+_NAME_OF: dict[int, TargetName] = {1: "long", -1: "short", 0: "flat"}
+
+
+class Strategy(Agent[StrategyState]):
+    """States what the book should hold."""
+
+    name = "strategy"
+
+    def __init__(self, view: View, runtime: Runtime) -> None:
+        """Load the book's rule, if it has one. Raises BookError if its file may not run, or does not fit the book."""
+        book, n = view.book, len(view.instruments)
+        settings, model = book.strategy, model_of(book)
+        digest, answers = model_sha256(book, model) if model else "", [Answered() for _ in range(n)]
+        state = StrategyState(
+            signals=[Signal() for _ in range(n)],
+            rule=RuleState(sides=[None] * n, reasons=[""] * n, ends_at=[NEVER] * n),
+            model=ModelState(sides=[None] * n, reasons=[""] * n, model_sha256=digest, answers=answers),
+            exits=ExitsState(positions={}, levels=np.full((n, 2), NO_LEVEL), proposed=[1.0] * n),
+            routing=RoutingState(),
+        )
+        super().__init__(view, state)
+        code = None if isinstance(settings.rule, str) else settings.rule
+        self.file = code.file if code else ""
+        """Name of the strategy file with the rule or the model; empty if the book has none."""
+        self.ahead: Ahead | None = None
+        """Evaluates the rule of that file. A model runs elsewhere."""
+        if code and not model:
+            graph = graph_of(book, code, runtime.load(code))
+            self.ahead = Ahead(graph, runtime.evaluator(graph), lambda k, now: view.tone(view.instruments[k], now))
+        self.ema_bars = bars_needed(book) if settings.rule == "ema_cross" else NEVER
+        """Number of closed bars from which the EMA cross takes a side; NEVER if it is not the book's rule."""
+        self.entry_bars = bars_needed(book) if code and (settings.stop_atr or settings.target_atr) else 0
+        """Number of bars that must close before an entry. Until then, the book's ATR would give a useless stop."""
+        self.wake = np.full((n, 2), (NEVER, 0), np.int64)
+        """For the scan, by instrument: the number of closed bars at which to decide, and the EMA cross's side."""
+        self._shortable = [any(book.instruments[k].shortable for k in listings) for listings in view.listings]
+
+    # Targets
+
+    def target(self, k: int) -> Target:
+        """Return the sides that rule and vote allow in the `k`-th instrument, before any constraint."""
+        if self.view.is_manual(k):
+            return ANY_SIDE
+        settings, rule = self.book.strategy, self.rule_side(k)
+        vote = self.state.votes.get(self.view.instruments[k])
+        voted = None if vote is None else _VOTED[vote.action]
+        if settings.mode == "advisory":
+            target = ANY_SIDE if rule is None else KEEP[rule] if voted == -rule else GO[rule]
+        elif vote and voted and settings.mode == "override" and vote.confidence >= settings.override_confidence:
+            target = GO[voted]
+        else:
+            if voted:
+                target = GO[voted] if settings.rule == "none" or rule == voted else KEEP[voted]
+            else:
+                target = GO[0] if vote and settings.hold_exits else ANY_SIDE
+            if self.file and rule is not None:
+                target = target.within(KEEP[rule])  # the exit of a user's rule waits for no vote
+        return target if self._shortable[k] else target.within(KEEP[1])
+
+    def rule_side(self, k: int) -> int | None:
+        """Return the side that the book's rule or model wants, or None if it does not know."""
+        if self.file:
+            return self.answers.sides[k]
+        if self.ema_bars == NEVER:
+            return None
+        item = self.view.market.rows.item
+        bars, fast, slow = item(k, BARS), item(k, EMA_FAST), item(k, EMA_SLOW)
+        return None if bars < self.ema_bars or fast == slow else 1 if fast > slow else -1
+
+    @property
+    def answers(self) -> Answers:
+        """What the rule or the model of the strategy file wants."""
+        return self.state.rule if self.ahead else self.state.model
+
+    def wanted(self, k: int) -> Wanted:
+        """Return the size and the levels that the strategy file asks for. A model gives only a size."""
+        if self.ahead:
+            return self.ahead.wanted(k)
+        model = self.state.model
+        return Wanted(model.answers[k].position if model.sides[k] else 0.0)
+
+    def lock(self, k: int, side: int) -> None:
+        """Do not enter this side again before a new signal. 0 lifts the lock."""
+        self.state.signals[k].locked = side
+        self.view.changed.add(k)
+
+    def turn(self, cause: Event, k: int, position: float, why: str) -> PositionWanted:
+        """Record and announce that the strategy file wants another side."""
+        key, side = self.view.instruments[k], sign(position)
+        reason = printable(f"{self.file} wants {_NAME_OF[side]}{f': {why}' if why else ''}")
+        self.answers.sides[k], self.answers.reasons[k] = side, reason
+        return self.emit(PositionWanted, cause, key, instrument=key, position=position, reason=reason)
+
+    # Proposals
+
+    def proposal(self, k: int, side: int, reason: str) -> TradeProposed:
+        """Draft the proposal of a side, with the stop and the take-profit that rule, vote and settings give it."""
+        settings, instrument = self.book.strategy, self.book.instruments[k]
+        vote, row = self.state.votes.get(instrument.id), self.view.market.rows[k]
+        backing = vote if vote is not None and side and _VOTED[vote.action] == side else None
+        price, atr = row.item(PRICE) or float(instrument.tick_size), row.item(ATR)  # a fill may precede any price
+        stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
+        own = atr_distance(settings.stop_atr, atr, price) if side else None
+        terms = wanted if self.file and (wanted := self.wanted(k)).position * side > 0.0 else _NO_TERMS
+        signal = self.state.signals[k]
+        signal.proposed, signal.is_partial = side, abs(terms.position) < 1.0
+        stop = nearest_stop(stop, terms.stop, own, entry_price(price, terms.limit or None, side), side)
+        target = terms.target or on_side(target, price, side)
+        return TradeProposed(
+            id="",
+            key=instrument.id,
+            occurred_at=0,
+            observed_at=0,
+            instrument=instrument.id,
+            mode=settings.mode,
+            target=_NAME_OF[side],
+            conviction=conviction_of(self.book, backing),
+            confidence=backing.confidence if backing and backing.size_hint is not None else None,
+            price=price,
+            reason=reason,
+            consensus=vote.id if vote is not None else "",
+            stop_price=stop,
+            target_price=target,
+            stop_distance=own if stop is None else None,
+            target_distance=atr_distance(settings.target_atr, atr, price) if side and target is None else None,
+            limit_price=terms.limit or None,
+            fraction=abs(terms.position) if signal.is_partial else None,
+        )
+
+    def reason(self, k: int) -> str:
+        """Describe the rule and the vote in words."""
+        side, vote, settings = self.rule_side(k), self.state.votes.get(self.view.instruments[k]), self.book.features
+        if self.file:
+            rule = "the rule has not answered yet" if side is None else self.answers.reasons[k]
+        elif self.ema_bars == NEVER:
+            rule = "the book has no rule"
+        else:
+            place = "not yet known against" if side is None else "above" if side > 0 else "below"
+            rule = f"EMA {settings.ema_fast} {place} EMA {settings.ema_slow}"
+        return (
+            rule
+            if vote is None
+            else f"{vote.agree} of {vote.of} models say {vote.action} ({vote.confidence:.2f}); {rule}"
+        )
+
+    # Snapshots
+
+    def snapshot(self) -> bytes:
+        """Encode the state. Processors differ in the sign of a NaN, and compilers in that of a zero."""
+        if self.ahead:
+            parts = _parts(self.ahead.graph, *self.ahead.settled())
+            self.state.rule.series = {key: np.where(np.isnan(part), nan, part + 0.0) for key, part in parts.items()}
+        return super().snapshot()
+
+    def restored(self, moves: Moves) -> None:
+        """Keep every series that the rule still uses, so that an edit does not make it warm up again."""
+        if ahead := self.ahead:
+            state, values, forming = self.state.rule, ahead.graph.initial(), ahead.graph.nothing_forming()
+            for key, part in _parts(ahead.graph, values, forming).items():
+                if key in state.series:
+                    moves.rows(state.series[key], part)
+            ahead.restart(values, forming)
+            state.sides = [None if isnan(ahead.wanted(k).position) else side for k, side in enumerate(state.sides)]
+            state.due = min(state.ends_at)
+
+
+def _parts(graph: Graph, values: Floats, forming: Floats) -> dict[str, Floats]:
+    """Return views of the state's parts, by their keys."""
+    stages = [f"bars {graph.timeframes[0]}", f"in step {graph.in_step}", *map(str, graph.timeframes[1:])]
+    nodes = (values[:, lo:hi] for lo, hi in pairwise(graph.offsets))
+    return dict(zip((*graph.keys, *stages), (*nodes, *forming), strict=True))

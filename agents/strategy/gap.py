@@ -1,0 +1,169 @@
+"""Closes the gap between what the book should hold and what it will hold once its working orders are done.
+
+`close_gap` is the one way from a target to a proposal: for an entry, an exit, a reversal, or to obey a constraint.
+
+- A target is a range of sides, so prices alone never open a gap.
+- After a stop or a take-profit, the side is locked until there is a new signal.
+- The strictest constraint counts, and none holds back a reduction.
+- Once a proposal is approved or awaits confirmation, a second run proposes nothing.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.rules.order import SIGN
+from quorum.agents.rules.position import sign
+from quorum.agents.rules.records import BARS
+from quorum.agents.rules.sizing import When, proposed_again
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.risk import Constraint
+from quorum.agents.state.view import View
+from quorum.agents.strategy.agent import Strategy
+from quorum.schemas.base import Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, PositionWanted, TradeRejected
+from quorum.schemas.events.execution import OrderFilled, PositionAdjusted
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.fields import MAX_NOTE_CHARS
+
+
+def next_side(strategy: Strategy, k: int, held: int) -> tuple[int, int, int]:
+    """Return the side that the book is on, the side to propose, and when to look again if these are the same.
+
+    `held` is the side that the working orders lead to. A side that awaits confirmation counts instead. The last value
+    is the number of closed bars from which an increase that has to wait may go; NEVER if none waits for a bar.
+    """
+    view, from_bar = strategy.view, strategy.entry_bars
+    is_flat = False
+    for constraint in view.constraints_on(k) if view.risk.constraints else ():
+        if constraint.source == "confirmation":
+            held = constraint.side or held
+        elif constraint.source == "refusal":
+            from_bar = max(from_bar, constraint.until_bar)
+        is_flat |= constraint.effect == "flat"
+    side = 0 if is_flat else strategy.target(k).nearest(held)
+    if side in (0, held):
+        return held, side, NEVER
+    if side == strategy.state.signals[k].locked:
+        return held, 0, NEVER
+    return (held, 0, from_bar) if view.market.rows.item(k, BARS) < from_bar else (held, side, NEVER)
+
+
+def close_gap(strategy: Strategy, k: int, cause: Event, reason: str = "") -> tuple[Event, ...]:
+    """Propose the side that target and constraints call for in the `k`-th instrument, if the book is on another."""
+    view = strategy.view
+    view.changed.add(k)
+    held, side, _ = next_side(strategy, k, view.orders.sides[k])
+    if side == held:
+        return ()
+    if not held and strategy.book.strategy.mode != "advisory" and _is_timing_out(view, k, side):
+        strategy.lock(k, side)  # a vote from before the exit's fill is no new signal
+        return ()
+    if not reason:
+        constraint = None if side else view.kept_flat_by(k)
+        reason = _in_words(constraint) if constraint else strategy.reason(k)
+    return (strategy.derive(strategy.proposal(k, side, reason[:MAX_NOTE_CHARS]), cause),)
+
+
+def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
+    """Tell the scan at which bar each instrument that has changed needs the next decision."""
+    view, wake = strategy.view, strategy.wake
+    for k in view.changed:
+        held, side, from_bar = next_side(strategy, k, view.orders.sides[k])
+        wake[k, 0] = 0 if side != held or _has_turned(strategy, k) else from_bar
+        if strategy.ema_bars != NEVER:
+            wake[k, 1] = strategy.rule_side(k) or 0
+    return ()
+
+
+def _has_turned(strategy: Strategy, k: int) -> bool:
+    """Return whether the rule points away from a locked side. In mode `advisory`, that lifts the lock."""
+    locked = strategy.state.signals[k].locked
+    return bool(locked) and strategy.book.strategy.mode == "advisory" and strategy.rule_side(k) == -locked
+
+
+def _is_timing_out(view: View, k: int, side: int) -> bool:
+    """Return whether a time exit is closing this side of an instrument, at any of its listings."""
+    orders = (order for each in view.listings[k] for order in view.orders.under_way(each))
+    return any(order.exit_kind == "time_exit" and SIGN[order.side] == -side for order in orders)
+
+
+def _in_words(constraint: Constraint) -> str:
+    if constraint.source == "breaker":
+        return f"the {constraint.reason} breaker closes the position"
+    return "the kill switch is pulled" if constraint.source == "operator" else constraint.reason
+
+
+# Signals
+
+
+def on_bar(strategy: Strategy, k: int, event: Event) -> tuple[Event, ...]:
+    """Decide on a closed bar that the scan was told to stop at."""
+    if _has_turned(strategy, k):
+        strategy.lock(k, 0)
+    return close_gap(strategy, k, event)
+
+
+def on_position_wanted(strategy: Strategy, event: PositionWanted) -> tuple[Event, ...]:
+    """Follow the book's own rule. In mode `advisory`, its turn lifts the lock."""
+    k = strategy.index_of[event.instrument]
+    if strategy.book.strategy.mode == "advisory":
+        strategy.lock(k, 0)
+    return close_gap(strategy, k, event)
+
+
+def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> tuple[Event, ...]:
+    """Lock a side that was refused for good."""
+    if not event.request and not event.adds and proposed_again(event.reason) is When.NEW_SIGNAL:
+        k = strategy.lead_of[event.instrument]
+        strategy.lock(k, strategy.state.signals[k].proposed)
+    return ()
+
+
+def on_order_filled(strategy: Strategy, event: OrderFilled) -> tuple[Event, ...]:
+    """Lock a side whose stop or target has traded, unless the strategy was about to leave it anyway."""
+    view, k = strategy.view, strategy.lead_of[event.key]
+    side = view.orders.side_protected_by(event.order)
+    if side and (
+        view.orders.sides[k] == side
+        or (view.open_breaker(strategy.index_of[event.key], "flat") and strategy.target(k).nearest(side) == side)
+    ):
+        strategy.lock(k, side)
+    return ()
+
+
+def on_position_adjusted(strategy: Strategy, event: PositionAdjusted) -> tuple[Event, ...]:
+    """Lock a side that was written off, as after its stop."""
+    if event.reason == "write_off" and event.quantity:
+        strategy.lock(strategy.lead_of[event.key], -sign(event.quantity))
+    return ()
+
+
+# Constraints that keep an instrument flat
+
+
+def on_position_changed(strategy: Strategy, event: PositionChanged) -> tuple[Event, ...]:
+    """Close what has filled in spite of such a constraint."""
+    k = strategy.index_of[event.instrument]
+    return close_gap(strategy, k, event) if strategy.view.kept_flat_by(k) else ()
+
+
+def on_kill_switch_pulled(strategy: Strategy, event: KillSwitchPulled) -> list[Event]:
+    """Close all positions."""
+    reason = f"kill switch: {event.reason}"
+    return [answer for k in strategy.index_of.values() for answer in close_gap(strategy, k, event, reason)]
+
+
+def on_book_changed(strategy: Strategy, event: BookChanged) -> list[Event]:
+    """Close positions in instruments that are leaving the book."""
+    closing = [k for k, instrument in enumerate(strategy.book.instruments) if instrument.closing]
+    return [answer for k in closing for answer in close_gap(strategy, k, event)]
+
+
+def on_breaker(strategy: Strategy, event: BreakerTripped | BreakerReset) -> list[Event]:
+    """Close the positions that an open breaker with the action `close` covers, manual ones too."""
+    view = strategy.view
+    if all(each.effect != "flat" for each in view.risk.set_by("breaker")):
+        return []
+    covered = [k for k in strategy.index_of.values() if view.open_breaker(k, "flat")]
+    return [answer for k in covered for answer in close_gap(strategy, k, event)]

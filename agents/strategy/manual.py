@@ -1,0 +1,136 @@
+"""Turns an operator's requests into proposals, and keeps the strategy from undoing them.
+
+Once risk approves a manual trade, the instrument's target is any side, until the trade's orders have ended and its
+position is closed. The kill switch still closes it. See docs/control.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorum.agents.rules.commands import TOO_OLD, is_old
+from quorum.agents.rules.levels import FARTHEST, atr_distance, nearest_stop
+from quorum.agents.rules.order import SIGN
+from quorum.agents.rules.records import ATR, BARS, PRICE
+from quorum.agents.rules.sizing import SIDE_OF, entry_price
+from quorum.agents.state.strategy import ManualTrade
+from quorum.agents.strategy.agent import Strategy
+from quorum.agents.strategy.gap import next_side
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
+from quorum.schemas.events.decisions import TradeApproved, TradeProposed
+from quorum.schemas.fields import MAX_NOTE_CHARS
+
+
+def on_trade_requested(strategy: Strategy, event: TradeRequested) -> Iterable[Event]:
+    """Propose the trade with the book's stop and target, or say why the request makes no proposal."""
+    if objection := _objection(strategy, event):
+        return (strategy.refusal(event, f"nothing was traded for {event.operator}: {objection}"),)
+    row, settings = strategy.view.market.rows[strategy.index_of[event.instrument]], strategy.book.strategy
+    price, atr, side = row.item(PRICE), row.item(ATR), SIDE_OF[event.target]
+    own = atr_distance(settings.stop_atr, atr, price) if side else None
+    stop = nearest_stop(None, event.stop_price or 0.0, own, entry_price(price, event.limit_price, side), side)
+    proposal = strategy.emit(
+        TradeProposed,
+        event,
+        event.instrument,
+        instrument=event.instrument,
+        mode=settings.mode,
+        target=event.target,
+        conviction=1.0,
+        price=price,
+        reason=": ".join(filter(None, (f"requested by {event.operator}", event.reason)))[:MAX_NOTE_CHARS],
+        stop_price=stop,
+        target_price=event.target_price,
+        stop_distance=own if stop is None else None,
+        target_distance=atr_distance(settings.target_atr, atr, price) if side and not event.target_price else None,
+        limit_price=event.limit_price,
+        request=event.id,
+        max_quantity=event.max_quantity,
+        needs_confirmation=event.needs_confirmation,
+    )
+    return (proposal,)
+
+
+def _objection(strategy: Strategy, event: TradeRequested) -> str:
+    """Return why a request makes no proposal, or an empty string."""
+    k = strategy.index_of.get(event.instrument)
+    if not strategy.book.risk.manual_trades:
+        return "the book accepts no manual trades; set `risk.manual_trades: true`"
+    if k is None:
+        return f"the book does not trade {event.instrument}; it trades {', '.join(strategy.index_of)}"
+    if is_old(event):
+        return TOO_OLD
+    if not strategy.view.market.rows.item(k, PRICE):
+        return f"the book has no price of {event.instrument} yet; check its feed"
+    if event.target != "flat":
+        return _entry_objection(strategy, event, k)
+    has_terms = event.max_quantity or event.limit_price or event.stop_price or event.target_price
+    return "`flat` closes the whole position at the market; leave out quantity and prices" if has_terms else ""
+
+
+def _entry_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
+    row, settings = strategy.view.market.rows[k], strategy.book.strategy
+    price, missing = row.item(PRICE), strategy.book.features.atr - int(row.item(BARS))
+    if strategy.book.instruments[k].closing:
+        return f"{event.instrument} is set to `closing`"
+    if strategy.view.orders.sides[k] == SIDE_OF[event.target]:
+        return f"the book is already {event.target} and cannot add to a position; request `flat` first"
+    if not event.stop_price and not settings.stop_atr:
+        return "a manual position needs a stop; give a stop price, or set `strategy.stop_atr`"
+    if missing > 0 and (settings.stop_atr or settings.target_atr):
+        return f"the book's stop and target depend on the ATR, which needs {missing} more bars; try again then"
+    for name, level in (("limit", event.limit_price), ("stop", event.stop_price), ("target", event.target_price)):
+        if level and abs(level - price) > FARTHEST * price:
+            return f"the {name} {level:g} is over {FARTHEST:.0%} away from the price {price:g}; give a nearer one"
+    return ""
+
+
+def on_trade_withdrawn(strategy: Strategy, event: TradeWithdrawn) -> Iterable[Event]:
+    """Say so if there is nothing to withdraw. Risk ends a wait for confirmation, and the orders agent cancels."""
+    view = strategy.view
+    names = [name for name, trade in strategy.state.manual.items() if trade.request == event.request]
+    orders = (order for name in names for order in view.orders.under_way(strategy.index_of[name]))
+    is_entering = any(order.role == "entry" and not order.canceling for order in orders)
+    if is_entering or any(sizing.request == event.request for sizing in view.risk.waiting.values()):
+        return ()
+    why = "it neither awaits confirmation nor has a working entry; to close a position, request `flat`"
+    return (strategy.refusal(event, f"request {event.request} was not withdrawn: {why}"),)
+
+
+def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
+    """Leave the instrument to the operator. The entry of a reversal is approved after its exit."""
+    if event.request:
+        strategy.state.manual[event.instrument] = ManualTrade(
+            event.request, 0 if event.reduce_only else SIGN[event.side]
+        )
+        strategy.view.changed.add(strategy.index_of[event.instrument])
+    return ()
+
+
+def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
+    """End a manual trade once it has neither a position nor a working entry or exit."""
+    for instrument, (_, side) in list(strategy.state.manual.items()):
+        k = strategy.index_of[instrument]
+        if not strategy.view.orders.under_way(k) and not (side and strategy.view.open_on(k, side)):
+            _end(strategy, instrument)
+    return ()
+
+
+def adapt(strategy: Strategy, before: Book) -> None:
+    """Return manual positions to the strategy if no request could close them any more."""
+    state = strategy.state
+    state.manual = {name: trade for name, trade in state.manual.items() if name in strategy.index_of}
+    for instrument in () if strategy.book.risk.manual_trades else list(state.manual):
+        _end(strategy, instrument)
+
+
+def _end(strategy: Strategy, instrument: str) -> None:
+    """Trade the instrument again. The side that the strategy wants now is locked, so an entry needs a new signal."""
+    del strategy.state.manual[instrument]
+    k = strategy.index_of[instrument]
+    strategy.view.changed.add(k)
+    held, side, _ = next_side(strategy, k, strategy.view.orders.sides[k])
+    if side and not held:
+        strategy.lock(k, side)

@@ -1,0 +1,143 @@
+"""Turns the answers of the book's `@model` into `PositionWanted`. The model runs elsewhere; its file is never loaded.
+
+Only an answer with another side or, with `exits.follow_rule`, another size changes what is wanted, so a replay may
+leave out the others. A live answer expires, so a model that falls silent opens nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from quorum.agents.rules.position import sign
+from quorum.agents.rules.records import BARS
+from quorum.agents.rules.sizing import When, proposed_again
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.strategy.agent import Strategy
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import BookResumed, ClockTicked, HistoryGiven
+from quorum.schemas.events.decisions import RuleFailed, TradeRejected
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.predictions import PositionPredicted, PredictionExpired, PredictionFailed
+
+MISSED_BARS = 2
+"""Number of bars without an answer that raise an alert. The answer to the latest one may be on its way."""
+
+
+# Answers
+
+
+def on_position_predicted(strategy: Strategy, event: PositionPredicted) -> Iterable[Event]:
+    """Follow an answer, unless it is another model's, has expired, or was overtaken."""
+    state, k = strategy.state.model, strategy.index_of.get(event.key)
+    if k is None or state.has_failed or event.model_sha256 != state.model_sha256:
+        return ()
+    last, expires_at = state.answers[k], event.expires_at or NEVER
+    if event.occurred_at < last.bar_at or expires_at <= event.observed_at:
+        return ()
+    last.bar_at = event.occurred_at
+    _await(strategy, k, expires_at)
+    was_warming_up, last.is_warming_up = last.is_warming_up, event.position is None
+    if event.position is None:
+        text = (
+            f"{strategy.file} opens and closes nothing on {event.key} until all its features have a value"
+            f" ({event.features}); `quorum live --warm-up` skips the wait"
+        )
+        alerts = [] if was_warming_up else [strategy.emit(AlertRaised, event, severity="warning", text=text)]
+        return [*alerts, *_expire(strategy, event, k)]
+    if sign(event.position) != last.locked:
+        last.locked = 0
+    position = 0.0 if last.locked else event.position
+    if strategy.book.exits.follow_rule and sign(position) == state.sides[k]:
+        last.position = position
+    return () if sign(position) == state.sides[k] else (_turn(strategy, event, k, position, event.features),)
+
+
+def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterable[Event]:
+    """Ignore the model until it changes or an operator resumes the book."""
+    state = strategy.state.model
+    if state.has_failed or event.model_sha256 != state.model_sha256:
+        return ()
+    state.has_failed, state.sides = True, [None] * len(state.sides)
+    strategy.view.changed.update(strategy.index_of.values())
+    for k in range(len(state.sides)):
+        _await(strategy, k, NEVER)
+    return (strategy.emit(RuleFailed, event, file=strategy.file, error=event.error),)
+
+
+def _turn(strategy: Strategy, cause: Event, k: int, position: float, why: str) -> Event:
+    strategy.state.model.answers[k].position = position
+    return strategy.turn(cause, k, position, why)
+
+
+# Missing answers
+
+
+def on_started(strategy: Strategy, event: BookChanged | BookResumed | HistoryGiven) -> Iterable[Event]:
+    """Await answers from now on, so that a model that never starts is noticed. None is owed for history."""
+    for k, side in enumerate(strategy.state.model.sides):
+        if side is None and not strategy.state.model.has_failed:
+            _await(strategy, k, event.observed_at + strategy.book.features.bar_s * NS_PER_S)
+    return ()
+
+
+def on_book_resumed(strategy: Strategy, event: BookResumed) -> Iterable[Event]:
+    """Listen to a failed model again."""
+    had_failed, strategy.state.model.has_failed = strategy.state.model.has_failed, False
+    return on_started(strategy, event) if had_failed else ()
+
+
+def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterator[Event]:
+    """Drop expired answers. Alert once if bars keep closing; while the market is shut, no answer is owed."""
+    state, now = strategy.state.model, event.observed_at
+    for k, last in enumerate(state.answers):
+        if last.due <= now:
+            yield from _expire(strategy, event, k)
+            last.due = now + strategy.book.features.bar_s * NS_PER_S
+            if (missed := strategy.view.market.rows.item(k, BARS) - last.bars) >= MISSED_BARS:
+                last.due = NEVER
+                text = (
+                    f"{strategy.file} has not answered for {missed:.0f} bars of {strategy.book.instruments[k].id}."
+                    " Until it does, it opens and closes nothing, and positions keep their stops; check the gateway"
+                )
+                yield strategy.emit(AlertRaised, event, severity="critical", text=text)
+            state.due = min(each.due for each in state.answers)
+
+
+def _await(strategy: Strategy, k: int, due: int) -> None:
+    answers = strategy.state.model.answers
+    answers[k].bars, answers[k].due = strategy.view.market.rows.item(k, BARS), due
+    strategy.state.model.due = min(each.due for each in answers)
+
+
+def _expire(strategy: Strategy, cause: Event, k: int) -> Iterable[Event]:
+    side, strategy.state.model.sides[k] = strategy.state.model.sides[k], None
+    strategy.view.changed.add(k)
+    return () if side is None else (strategy.emit(PredictionExpired, cause, strategy.book.instruments[k].id),)
+
+
+# The end of a wanted position
+
+
+def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
+    """End a position that its stop or target has closed, even while the model is silent."""
+    k, side = strategy.lead_of[event.instrument], strategy.view.orders.side_protected_by(event.order)
+    if event.quantity or not side or side != sign(strategy.state.model.answers[k].position):
+        return ()
+    return _end(strategy, event, k, strategy.view.orders.closed_by(event.order))
+
+
+def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
+    """End a position whose entry will not be proposed again."""
+    k = strategy.lead_of[event.instrument]
+    is_final = proposed_again(event.reason) is When.NEW_SIGNAL
+    if not strategy.state.model.sides[k] or event.request or event.adds or not is_final:
+        return ()
+    return _end(strategy, event, k, f"its entry was rejected: {event.reason}")
+
+
+def _end(strategy: Strategy, cause: Event, k: int, why: str) -> Iterable[Event]:
+    last = strategy.state.model.answers[k]
+    last.locked = sign(last.position)
+    return (_turn(strategy, cause, k, 0.0, why),) if strategy.state.model.sides[k] else ()

@@ -1,0 +1,72 @@
+"""The owner of questions, votes and their outcomes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.agents.rules.snapshot import Moves
+from quorum.agents.state.agent import Agent
+from quorum.agents.state.view import View
+from quorum.agents.state.voting import ConsensusState, OutcomesState, QuestionsState, ScreenState, VotingState
+from quorum.agents.voting.excursions import Excursions
+from quorum.agents.voting.prompt import instruction_line, instruction_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.events.verdicts import PricePart, VerdictRequested
+
+Annotate = Callable[[PricePart, int, int], PricePart]
+"""Adds to what a question shows about the instrument of an index, at a time."""
+
+
+class Voting(Agent[VotingState]):
+    """Asks the voters, counts their votes, and measures them."""
+
+    name = "voting"
+
+    def __init__(self, view: View, annotate: Annotate | None = None) -> None:
+        """Start without questions."""
+        n, book = len(view.instruments), view.book
+        state = VotingState(
+            questions=QuestionsState(
+                asked_at=np.zeros(n, np.int64), asked_price=np.zeros(n), news_asked_at=[0] * n, texts=[]
+            ),
+            screen=ScreenState(asked={}),
+            consensus=ConsensusState(open={}),
+            outcomes=OutcomesState(open=[]),
+        )
+        super().__init__(view, state)
+        self.annotate = annotate
+        self.instruction, self.encoded_instruction = instruction_of(book), instruction_line(book)
+        self.every = book.analysts.every_min * NS_PER_MIN
+        """Interval between scheduled questions, in ns."""
+        self.deadline = book.analysts.deadline_s * NS_PER_S
+        """Time that the voters have to answer, in ns."""
+        self.screen = book.analysts.screen
+        self.screen_votes = self.screen in book.analysts.models
+        self.measured = frozenset(book.asked)
+        """Every voter that the book asks."""
+        self.excursions = Excursions(n)
+
+    def requests(self, cause: Event, draft: VerdictRequested) -> list[Event]:
+        """Return a question's request to every voter but the screen, marked if its answer will not be counted."""
+        _, asked, shadows = self.view.panel(draft.question)
+        return [self.derive(replace(draft, model=name, shadow=name in shadows), cause) for name in asked]
+
+    def snapshot(self) -> bytes:
+        """Encode the state, with predictions in the order in which they will be measured."""
+        self.excursions.read()
+        for prediction in self.state.outcomes.open:
+            if prediction.regime:
+                prediction.extremes = self.excursions.range_of(prediction.number)
+        self.state.outcomes.open.sort()  # still a heap, and independent of the order of insertion
+        return super().snapshot()
+
+    def restored(self, moves: Moves) -> None:
+        """Track the price ranges of the open predictions again."""
+        for prediction in self.state.outcomes.open:
+            if self.measured and prediction.extremes:
+                self.excursions.track(prediction.number, prediction.index, prediction.made_at, *prediction.extremes)
+            else:
+                prediction.regime = prediction.extremes = None

@@ -1,0 +1,131 @@
+"""Measures predictions: every BUY and SELL, of a model or of the vote as a whole, against the later price.
+
+A prediction is measured at the first boundary of the asking interval after its horizon, when the book needs a clock
+tick anyway. HOLD predicts nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from heapq import heappop, heappush, heapreplace
+from operator import attrgetter
+
+from quorum.agents.rules.records import PRICE, SEEN_AT
+from quorum.agents.rules.regime import REGIMES, regime_index
+from quorum.agents.rules.scorecards import TIMEFRAMES, timeframe_index
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.voting import Prediction
+from quorum.agents.voting.agent import Voting
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
+from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.verdicts import VerdictGiven
+
+MAX_HORIZON_NS = 7 * NS_PER_DAY
+"""Maximum horizon. Predictions for longer are measured after this time."""
+
+
+def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterable[Event]:
+    """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a bias."""
+    index, bias_ns = voting.index_of.get(event.instrument), voting.book.strategy.bias_ttl_min * NS_PER_MIN
+    if event.action != "HOLD" and index is not None and voting.view.market.seen.item(index, SEEN_AT):
+        if isinstance(event, ConsensusReached):
+            _note(voting, event, index, "consensus", bias_ns)
+        else:
+            horizon_ns = event.horizon_ms * NS_PER_MS if event.horizon_ms is not None else bias_ns
+            _note(voting, event, index, event.model, horizon_ns)
+    return ()
+
+
+def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
+    """Measure predictions whose horizon has ended. Postpone one if its instrument has not traded since."""
+    if event.observed_at < voting.state.outcomes.due:
+        return ()
+    voting.excursions.read()
+    over, scorecards = _over(voting, event.observed_at), voting.state.outcomes.scorecards
+    emitted: list[Event] = [_measure(voting, event, prediction) for prediction in over]
+    if over and scorecards.due <= event.observed_at:
+        emitted += [voting.derive(draft, event) for draft in scorecards.close(event.observed_at)]
+    return emitted
+
+
+def _note(voting: Voting, event: VerdictGiven | ConsensusReached, index: int, model: str, horizon_ns: int) -> None:
+    state, rows = voting.state.outcomes, voting.view.market.rows
+    prediction = Prediction(
+        until=_boundary(voting, event.observed_at + min(horizon_ns, MAX_HORIZON_NS)),
+        number=state.noted,
+        id=event.id,
+        index=index,
+        model=model,
+        action=event.action,
+        confidence=event.confidence,
+        made_at=event.observed_at,
+        price=rows.item(index, PRICE),
+    )
+    if voting.measured:
+        prediction.regime = REGIMES[regime_index(rows, index)]
+        voting.excursions.read()
+        voting.excursions.track(prediction.number, index, prediction.made_at, prediction.price, prediction.price)
+    heappush(state.open, prediction)
+    state.noted += 1
+    state.due = state.open[0].until
+
+
+def _over(voting: Voting, now: int) -> list[Prediction]:
+    """Remove and return the predictions whose horizon has ended, the oldest first."""
+    state = voting.state.outcomes
+    over: list[Prediction] = []
+    while state.open and state.open[0].until <= now:
+        prediction = state.open[0]
+        if voting.view.market.seen.item(prediction.index, SEEN_AT) > prediction.made_at:
+            over.append(heappop(state.open))
+        else:
+            prediction.until = _boundary(voting, now + 1)
+            heapreplace(state.open, prediction)
+    state.due = state.open[0].until if state.open else NEVER
+    over.sort(key=attrgetter("number"))
+    return over
+
+
+def _measure(voting: Voting, cause: ClockTicked, prediction: Prediction) -> OutcomeMeasured:
+    key = voting.book.instruments[prediction.index].id
+    now = voting.view.market.rows.item(prediction.index, PRICE)
+    horizon_ms = (cause.observed_at - prediction.made_at) // NS_PER_MS
+    best, worst = _excursion(voting, prediction, now) if prediction.regime else (None, None)
+    draft = OutcomeMeasured(
+        id="",
+        key=key,
+        occurred_at=0,
+        observed_at=0,
+        instrument=key,
+        prediction=prediction.id,
+        model=prediction.model,
+        action=prediction.action,
+        confidence=prediction.confidence,
+        horizon_ms=horizon_ms,
+        return_pct=100.0 * (now / prediction.price - 1.0),
+        correct=now > prediction.price if prediction.action == "BUY" else now < prediction.price,
+        best_pct=best,
+        worst_pct=worst,
+        timeframe=TIMEFRAMES[timeframe_index(horizon_ms)] if prediction.regime else None,
+        regime=prediction.regime,
+    )
+    measured = voting.derive(draft, cause)
+    voting.state.outcomes.scorecards.add(measured, voting.book.outcomes.scorecard_days * NS_PER_DAY)
+    return measured
+
+
+def _excursion(voting: Voting, prediction: Prediction, price: float) -> tuple[float, float]:
+    """Stop tracking a prediction that ends at `price`. Return its best and worst excursion, in percent."""
+    high, low = voting.excursions.range_of(prediction.number)
+    voting.excursions.release(prediction.number)
+    high, low = max(high, price) / prediction.price, min(low, price) / prediction.price
+    if prediction.action == "BUY":
+        return 100.0 * (high - 1.0), 100.0 * (low - 1.0)
+    return 100.0 * (1.0 - low), 100.0 * (1.0 - high)
+
+
+def _boundary(voting: Voting, time: int) -> int:
+    """Return the first boundary of the asking interval at or after a time."""
+    return -(-time // voting.every) * voting.every

@@ -1,0 +1,161 @@
+"""Decides when to ask the models, and what: at a fixed interval, and at once on vetted news.
+
+A new question about an instrument waits until the last one of its kind can no longer be answered. Questions consist of
+typed parts that cite the events they reflect. They contain nothing about the portfolio, so a what-if run with other
+limits asks the same questions and finds the same recorded answers. The exception is `rag.show_to_models`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Literal
+
+from msgspec.structs import replace
+
+from quorum.agents.frame import row_id
+from quorum.agents.rules.indicators import shown
+from quorum.agents.rules.records import SEEN_AT
+from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.state.voting import SeenText
+from quorum.agents.text.disguise import cleaned
+from quorum.agents.voting.agent import Voting
+from quorum.agents.voting.prompt import digest_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import BacklogFound, ClockTicked
+from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import NEUTRAL, PricePart, PromptPart, VerdictRequested
+
+Trigger = Literal["cadence", "news"]
+MAX_SEEN_TEXTS = 512
+
+
+def adapt(voting: Voting, before: Book) -> None:
+    """Restart the schedule if its interval has changed, or if the book has only now begun to ask models."""
+    if before.analysts.every_min != voting.book.analysts.every_min or not (before.asked and voting.book.asked):
+        voting.state.questions.due = NEVER
+
+
+def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
+    """Ask at each boundary of the interval about every instrument with new market data since its last question."""
+    state = voting.state.questions
+    now = event.observed_at
+    if state.due == NEVER:
+        state.due = (now // voting.every + 1) * voting.every
+    elif now >= state.due:
+        state.due = max(now // voting.every + 1, -(-(now + voting.deadline) // voting.every)) * voting.every
+        seen = voting.view.market.seen
+        times = zip(seen[:, SEEN_AT].tolist(), state.asked_at.tolist(), strict=True)
+        fresh = [index for index, (seen_at, asked_at) in enumerate(times) if seen_at > asked_at]
+        return [request for index in fresh for request in _ask(voting, event, index, "cadence")]
+    return ()
+
+
+def on_backlog_found(voting: Voting, event: BacklogFound) -> Iterable[Event]:
+    """Ask nothing until the book has caught up: answers cost money, and no position may be opened on them."""
+    state = voting.state.questions
+    state.due = event.until if state.due == NEVER else max(state.due, event.until)
+    state.news_asked_at = [max(asked_at, event.until - _news_cooldown(voting)) for asked_at in state.news_asked_at]
+    return ()
+
+
+def on_tweet_posted(voting: Voting, event: TweetPosted) -> Iterable[Event]:
+    """Keep the post until it is vetted."""
+    _remember(voting, event, event.author, event.text)
+    return ()
+
+
+def on_news_published(voting: Voting, event: NewsPublished) -> Iterable[Event]:
+    """Keep the article until it is vetted."""
+    _remember(voting, event, event.source, f"{event.title}. {event.text}" if event.text else event.title)
+    return ()
+
+
+def _remember(voting: Voting, event: Event, source: str, text: str) -> None:
+    texts = voting.state.questions.texts
+    oldest = event.observed_at - voting.book.text.window_min * NS_PER_MIN
+    while texts and (texts[0].observed_at < oldest or len(texts) >= MAX_SEEN_TEXTS):
+        texts.pop(0)
+    text, source = cleaned(text), cleaned(source)
+    cut = text[: voting.book.text.max_chars]
+    seen = SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=source, text=cut)
+    texts.append(seen)
+
+
+def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterator[Event]:
+    """Include the text in questions from now on, and ask at once about the instruments that it concerns."""
+    state = voting.state.questions
+    vetted = event.text or event.cause
+    for seen in reversed(state.texts):
+        if seen.id == vetted:
+            seen.vetted, seen.sentiment = True, event.sentiment
+            break
+    now = event.observed_at
+    for index, instrument in enumerate(voting.view.instruments if voting.book.analysts.on_news else ()):
+        rested = now - state.news_asked_at[index] >= _news_cooldown(voting)
+        fresh = now - voting.view.market.seen.item(index, SEEN_AT) <= voting.every
+        if rested and fresh and voting.view.concerns(event.key, instrument):
+            state.news_asked_at[index] = now
+            yield from _ask(voting, event, index, "news")
+
+
+def on_news_discarded(voting: Voting, event: NewsDiscarded) -> Iterable[Event]:
+    """Forget a text that was discarded on arrival, so that a flood of them does not displace others."""
+    if voting.state.questions.texts and voting.state.questions.texts[-1].id == event.cause:
+        del voting.state.questions.texts[-1]
+    return ()
+
+
+def _news_cooldown(voting: Voting) -> int:
+    return max(voting.book.analysts.news_cooldown_s * NS_PER_S, voting.deadline)
+
+
+def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Event]:
+    """Return one question's request to every voter, or only to the screening model if there is one."""
+    state, settings, now = voting.state.questions, voting.book.analysts, cause.observed_at
+    price = _price_part(voting, index, now)
+    state.asked_at[index], state.asked_price[index] = price.observed_at, price.close
+    instrument = price.instrument
+    parts: tuple[PromptPart, ...] = (price, *voting.view.text_parts(instrument, now))
+    draft = VerdictRequested(
+        id="",
+        key=instrument,
+        occurred_at=0,
+        observed_at=0,
+        question=derived_id(cause.id, f"{voting.book.name}/analysts:{instrument}", 0),
+        instrument=instrument,
+        model=voting.screen,
+        prompt=(voting.instruction, *parts),
+        prompt_version=settings.prompt.id if settings.prompt else settings.prompt_version,
+        prompt_sha256=digest_of(voting.encoded_instruction, parts),
+        deadline_at=now + (settings.screen_deadline_s * NS_PER_S if voting.screen else voting.deadline),
+        trigger=trigger,
+    )
+    return [voting.derive(draft, cause)] if voting.screen else voting.requests(cause, draft)
+
+
+def _price_part(voting: Voting, index: int, now: int) -> PricePart:
+    market, instrument = voting.view.market, voting.view.instruments[index]
+    seen_at, kind, number, interval_ns, _ = market.seen[index].tolist()
+    cites = market.ids.get(instrument) or row_id(instrument, kind, interval_ns, number)
+    numbers = map(float, shown(market.rows, index, voting.state.questions.asked_price.item(index)))
+    close, return_since_ask, ema_fast, ema_slow, rsi, atr, volatility, drawdown, bars = numbers
+    price = PricePart(
+        cites=cites,
+        observed_at=seen_at,
+        instrument=instrument,
+        close=close,
+        return_since_ask=return_since_ask,
+        ema_fast=ema_fast,
+        ema_slow=ema_slow,
+        rsi=rsi,
+        atr=atr,
+        volatility=volatility,
+        drawdown=drawdown,
+        bars=int(bars),
+    )
+    count, tone = voting.view.tone(instrument, now)
+    if count:
+        price = replace(price, text_count=count, text_sentiment=tone or NEUTRAL)
+    return voting.annotate(price, index, now) if voting.annotate else price

@@ -13,6 +13,10 @@ from typing import Any
 import msgspec
 import numpy as np
 
+from quorum.agents.common.kernels import Specialized
+from quorum.agents.common.records import WAKES_STRATEGY
+from quorum.agents.common.seen import SeenEntries, SeenFills
+from quorum.agents.common.snapshot import NEVER, Moves
 from quorum.agents.frame import Frame
 from quorum.agents.market.agent import Market
 from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, with_similar_trades
@@ -23,10 +27,6 @@ from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, faults, losses, rolling
 from quorum.agents.risk.breakers.invariants import is_owners
 from quorum.agents.rollout.agent import Rollout, panel_of
-from quorum.agents.rules.kernels import Specialized
-from quorum.agents.rules.records import WAKES_STRATEGY
-from quorum.agents.rules.seen import SeenEntries, SeenFills
-from quorum.agents.rules.snapshot import NEVER, Moves
 from quorum.agents.scan.layout import UNBOUNDED, Arrays, NoteBuffer, Notes, Watch
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.scan.reach import Reach

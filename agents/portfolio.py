@@ -12,9 +12,9 @@ from typing import Literal
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import CONTEXT, ZERO, add, multiply, negative, plain, subtract
-from quorum.agents.rules.position import OpenTrade, Position, change_position
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.money import CONTEXT, ZERO, add, multiply, negative, plain, subtract
+from quorum.agents.common.position import OpenTrade, Position, change_position
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.portfolio import Accounts, PortfolioState
 from quorum.agents.state.view import View

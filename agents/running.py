@@ -12,12 +12,12 @@ from typing import Any, get_args
 
 import msgspec
 
+from quorum.agents.common.changes import Held, change_refusal, misnamed, retirement_refusal
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.agents.risk.breakers.faults import on_stray_fill
 from quorum.agents.risk.checks.room import withdrawable
-from quorum.agents.rules.changes import Held, change_refusal, misnamed, retirement_refusal
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.series.warmup import bars_until_warm
 from quorum.schemas.base import NS_PER_S, Event, derived_event

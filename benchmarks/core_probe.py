@@ -21,8 +21,8 @@ import numpy as np
 from msgspec.structs import replace
 
 import quorum
-from quorum.agents.running import Desk  # type: ignore[attr-defined]  # older commits define it elsewhere
 from quorum.agents.frame import BAR, Frame
+from quorum.agents.running import Desk  # type: ignore[attr-defined]  # older commits define it elsewhere
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

@@ -13,9 +13,9 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from benchmarks.realdata import REAL_DATA
+from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk
 from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame
-from quorum.agents.rules.order import SIGN
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.position import sign
 from quorum.agents.frame import BAR, QUOTE, Floats, Frame
-from quorum.agents.rules.position import sign
 from quorum.agents.series.checks import Check
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph

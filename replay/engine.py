@@ -14,9 +14,9 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum import jit
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.scan.rows import MAX_NOTES
 from quorum.formats import moment

@@ -10,10 +10,10 @@ from collections.abc import Iterable
 
 import numpy as np
 
+from quorum.agents.common.indicators import learn
+from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats, Frame
-from quorum.agents.rules.indicators import learn
-from quorum.agents.rules.records import BARS
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import advance, bars_until_warm, is_warm, without_rule
 from quorum.agents.state.market import bars_needed

@@ -18,8 +18,8 @@ import msgspec
 import numpy as np
 
 from quorum import jit
+from quorum.agents.common.position import OpenTrade
 from quorum.agents.frame import Frame
-from quorum.agents.rules.position import OpenTrade
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.collector import gc_paused
 from quorum.replay.backtest import Backtest, Data

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, get_args
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import ZERO, add, plain, subtract
-from quorum.agents.rules.sizing import When, proposed_again
+from quorum.agents.common.money import ZERO, add, plain, subtract
+from quorum.agents.common.sizing import When, proposed_again
 from quorum.reports.resting import Placed, level_of, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event

@@ -11,7 +11,7 @@ from typing import Any, get_args
 
 import pyarrow as pa
 
-from quorum.agents.rules.money import CONTEXT, ZERO
+from quorum.agents.common.money import CONTEXT, ZERO
 from quorum.reports.pages.attribution.tables import attribute
 from quorum.reports.pages.compare import METRICS, Finished
 from quorum.reports.pages.outputs import equity_table

@@ -173,4 +173,4 @@ def as_name(text: str) -> str:
 
 
 Regime = Literal["calm", "trending", "turbulent"]
-"""State of an instrument's market: see `agents.rules.regime`."""
+"""State of an instrument's market: see `agents.common.regime`."""

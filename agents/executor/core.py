@@ -15,6 +15,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
+from quorum.agents.common.money import CONTEXT, ZERO, plain
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import entries, log, markets, protection, reconcile, reports, trades
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
@@ -30,9 +32,7 @@ from quorum.agents.executor.state import (
     State,
     sealed,
 )
-from quorum.agents.executor.wishes import Draft, Rank, Wish
-from quorum.agents.rules.money import CONTEXT, ZERO, plain
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
@@ -95,8 +95,8 @@ def _on_tick(state: State) -> list[m.Command]:
     log.turn_day(state, state.now)
     if not state.round and state.now >= state.reconcile_at:
         state.round = reconcile.reads(state)
-    wishes = [Wish(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
-    wishes.append(markets.wish(state))
+    tasks = [Task(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
+    tasks.append(markets.task(state))
     for order in list(state.strays.values()):
         log.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
     for line in state.lines.values():
@@ -104,13 +104,13 @@ def _on_tick(state: State) -> list[m.Command]:
             trades.book_trades(state, line)
         if (line.orders or line.live or line.releases) and not state.is_read_only:
             _settle(state, line)
-            wishes += _changes(state, line)
+            tasks += _changes(state, line)
         if line.is_listed:
-            wishes += _questions(state, line)
-    ready = [wish for wish in wishes if _is_ready(state, wish)]
+            tasks += _questions(state, line)
+    ready = [task for task in tasks if _is_ready(state, task)]
     if not ready or state.now < state.pause.until:
         return []
-    what = min(ready, key=lambda wish: _urgency(state, wish)).what
+    what = min(ready, key=lambda task: _urgency(state, task)).what
     if isinstance(what, list):
         return [_place(state, what)]
     return [_cancel(state, what) if isinstance(what, Placed) else what]
@@ -134,51 +134,51 @@ def _is_over(state: State, order: Order) -> bool:
     return not order.is_wanted or 0 < order.request.expires_at <= state.now
 
 
-def _changes(state: State, line: Line) -> list[Wish]:
+def _changes(state: State, line: Line) -> list[Task]:
     """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
     if not (line.opened_at and line.is_listed):
         return []
     if line.releases:
-        return [Wish(Rank.CANCEL, placed) for placed in line.live.values()]
-    wishes = [Wish(Rank.CANCEL, p) for p in line.live.values() if p.status == "canceling" or _is_over(state, p.order)]
-    wishes += protection.wishes(state, line)
-    if all(wish.rank is Rank.POLL for wish in wishes):
-        wishes += entries.wishes(state, line)
-    return wishes
+        return [Task(Rank.CANCEL, placed) for placed in line.live.values()]
+    tasks = [Task(Rank.CANCEL, p) for p in line.live.values() if p.status == "canceling" or _is_over(state, p.order)]
+    tasks += protection.tasks(state, line)
+    if all(task.rank is Rank.POLL for task in tasks):
+        tasks += entries.tasks(state, line)
+    return tasks
 
 
-def _questions(state: State, line: Line) -> Iterator[Wish]:
+def _questions(state: State, line: Line) -> Iterator[Task]:
     for placed in line.live.values():
         if placed.find_at <= state.now:
-            yield Wish(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
+            yield Task(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
     for placed in trades.to_identify(state, line):
-        yield Wish(Rank.CLARIFY, m.Find(placed.placement))
+        yield Task(Rank.CLARIFY, m.Find(placed.placement))
     for venue_order in trades.to_attribute(state, line):
-        yield Wish(Rank.CLARIFY, m.Identify(line.market.instrument, venue_order))
+        yield Task(Rank.CLARIFY, m.Identify(line.market.instrument, venue_order))
     for count in trades.to_count(state, line):
-        yield Wish(Rank.CLARIFY, count)
+        yield Task(Rank.CLARIFY, count)
     if (line.live or line.forgotten) and line.orders_at <= state.now:
-        yield Wish(Rank.POLL, m.ReadOrders(line.market.instrument), line.orders_at)
+        yield Task(Rank.POLL, m.ReadOrders(line.market.instrument), line.orders_at)
     if line.opened_at and line.trades_at <= state.now and (line.is_stale or line.live or line.position):
         read = m.ReadTrades(line.market.instrument, line.trades_until - OVERLAP_NS)
-        yield Wish(Rank.POLL if line.is_steady else Rank.CLARIFY, read, line.trades_at)
+        yield Task(Rank.POLL if line.is_steady else Rank.CLARIFY, read, line.trades_at)
 
 
-def _is_ready(state: State, wish: Wish) -> bool:
-    what = wish.what
+def _is_ready(state: State, task: Task) -> bool:
+    what = task.what
     if isinstance(what, Placed):  # one that is unconfirmed is looked up first: a cancel could overtake it
         return what.status in ("open", "canceling") and what.cancel_at <= state.now
-    return max(wish.due, _backoff(state, wish).until) <= state.now
+    return max(task.due, _backoff(state, task).until) <= state.now
 
 
-def _urgency(state: State, wish: Wish) -> tuple[Rank, int]:
-    """Return the key by which the lowest wish wins. Calls that keep failing take turns after all the others."""
-    backoff = _backoff(state, wish)
-    return (wish.rank, wish.due) if backoff.failures < MAX_FAILURES else (Rank.RETRY, backoff.until)
+def _urgency(state: State, task: Task) -> tuple[Rank, int]:
+    """Return the key by which the lowest task wins. Calls that keep failing take turns after all the others."""
+    backoff = _backoff(state, task)
+    return (task.rank, task.due) if backoff.failures < MAX_FAILURES else (Rank.RETRY, backoff.until)
 
 
-def _backoff(state: State, wish: Wish) -> Backoff:
-    what = m.Cancel(wish.what.placement, "") if isinstance(wish.what, Placed) else wish.what
+def _backoff(state: State, task: Task) -> Backoff:
+    what = m.Cancel(task.what.placement, "") if isinstance(task.what, Placed) else task.what
     endpoint = (m.Place, what[0].order.request.id) if isinstance(what, list) else _endpoint(state, what)
     return state.backoffs.get(endpoint) or Backoff()
 

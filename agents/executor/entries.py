@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
+from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, total
+from quorum.agents.common.order import SIGN
 from quorum.agents.executor.log import end
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.protection import KEPT, has_passed
 from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, Backoff, Line, Order, State
-from quorum.agents.executor.wishes import Draft, Rank, Wish
-from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent, total
-from quorum.agents.rules.order import SIGN
+from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 
 MARGIN = Decimal("1.002")
@@ -42,7 +42,7 @@ def settle(state: State, line: Line) -> None:
             end(state, order, OrderRejected, objection)
 
 
-def wishes(state: State, line: Line) -> Iterator[Wish]:
+def tasks(state: State, line: Line) -> Iterator[Task]:
     """Yield the next step for the oldest entry that has not been sent. End it if the price rules it out."""
     order = next((o for o in line.orders.values() if o.role == "entry" and o.is_wanted and not line.placed(o)), None)
     if order is None or _must_wait(state, line, order):
@@ -51,11 +51,11 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     for key, other in state.lines.items():
         has_price = other.is_listed and state.backoffs.get((ReadQuote, key), Backoff()).failures < MAX_FAILURES
         if other.position and has_price and state.now - other.quoted_at > 2 * POLL_NS:  # for the day's loss
-            yield Wish(Rank.ENTER, ReadQuote(key), order.arrival)
+            yield Task(Rank.ENTER, ReadQuote(key), order.arrival)
             return
     price = line.price(request.side, state.now)
     if price is None:
-        yield Wish(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
+        yield Task(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
         return
     worst = request.limit_price or max(price, request.trigger_price or ZERO) * MARGIN
     unit = (worst if request.side == "buy" else max(worst, price)) * line.market.multiplier
@@ -70,7 +70,7 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
     elif breach := _breach(state, line, order, quantity, unit, held):
         end(state, order, OrderRejected, breach)
     else:
-        yield Wish(Rank.ENTER, [_draft(line, order, quantity, price, held)], order.arrival)
+        yield Task(Rank.ENTER, [_draft(line, order, quantity, price, held)], order.arrival)
 
 
 def _draft(line: Line, order: Order, quantity: Decimal, price: Decimal, held: Decimal) -> Draft:

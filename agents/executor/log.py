@@ -8,12 +8,12 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
+from quorum.agents.common.money import ZERO, plain, total
+from quorum.agents.common.order import PROTECTIVE, SIGN
+from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
 from quorum.agents.executor.state import Difference, Line, Lot, Order, Placed, State
-from quorum.agents.rules.money import ZERO, plain, total
-from quorum.agents.rules.order import PROTECTIVE, SIGN
-from quorum.agents.rules.position import Position, change_position
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.execution import (
     EXTERNAL,

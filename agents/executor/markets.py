@@ -9,12 +9,12 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from quorum.agents.common.money import plain, total
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.state import RECONCILE_NS, RULES_NS, Difference, Line, State
-from quorum.agents.executor.wishes import Rank, Wish
-from quorum.agents.rules.money import plain, total
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.executor.tasks import Rank, Task
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, PositionAdjusted
 from quorum.schemas.venue import Market
@@ -37,13 +37,13 @@ def delisted(instrument: Instrument) -> Market:
     )
 
 
-def wish(state: State) -> Wish:
+def task(state: State) -> Task:
     """Return the next read of the rules: first thing after a refusal, every minute while stuck, otherwise rarely."""
     if state.markets_at <= state.now:
-        return Wish(Rank.RECHECK, ReadMarkets())
+        return Task(Rank.RECHECK, ReadMarkets())
     closed = (line for line in state.lines.values() if line.market.status != "trading" or line.failing_since)
     is_stuck = any(line.position or line.orders for line in closed)
-    return Wish(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else RULES_NS))
+    return Task(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else RULES_NS))
 
 
 def on_markets(state: State, listed: Sequence[Market]) -> None:

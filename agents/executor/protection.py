@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
+from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
+from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, SIGN, TOO_SMALL_ALONE
 from quorum.agents.executor.log import accept, end, report, write
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import (
@@ -26,9 +28,7 @@ from quorum.agents.executor.state import (
     Placed,
     State,
 )
-from quorum.agents.executor.wishes import Draft, Rank, Wish
-from quorum.agents.rules.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
-from quorum.agents.rules.order import NOT_RESTING, PROTECTIVE, SIGN, TOO_SMALL_ALONE
+from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import OrderCanceled, OrderRejected, PositionAdjusted, Side
 
@@ -271,7 +271,7 @@ def _awaits_entry(line: Line, order: Order) -> bool:
 # What to ask of the venue
 
 
-def wishes(state: State, line: Line) -> Iterator[Wish]:
+def tasks(state: State, line: Line) -> Iterator[Task]:
     """Yield the steps that bring the venue closer to what should be there."""
     active = covers(line)
     closer, quantity = _closer(state, line, active)
@@ -284,17 +284,17 @@ def wishes(state: State, line: Line) -> Iterator[Wish]:
             if stop is None or not any(
                 cover.order is stop.order or _stands_in(line, stop.order, cover) for cover in stops
             ):
-                yield Wish(Rank.CANCEL, placed)
+                yield Task(Rank.CANCEL, placed)
         elif placed.order.role != "entry" and placed.is_steady and placed.left > line.closable(placed.placement.side):
-            yield Wish(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
+            yield Task(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if line.may_close:
         if closer and quantity and _has_room(line, closer, quantity):
-            yield Wish(Rank.PROTECT, [Draft(closer, "market", quantity)])
+            yield Task(Rank.PROTECT, [Draft(closer, "market", quantity)])
         for cover in (each for each in stops if line.market.has_stops and not each.order.is_triggered):
             yield from _rest(line, cover, active)
     if active:
         every = POLL_NS if all(_rests(line, cover) for cover in active) else WATCH_NS
-        yield Wish(Rank.POLL, ReadQuote(line.market.instrument), line.quoted_at + every)
+        yield Task(Rank.POLL, ReadQuote(line.market.instrument), line.quoted_at + every)
 
 
 def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None, Decimal]:
@@ -351,7 +351,7 @@ def _free(line: Line, side: Side) -> Decimal:
     return line.closable(side) - total(p.left for p in _closing(line, side) if not _may_overlap(line, p.order))
 
 
-def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
+def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Task]:
     """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
     stop = cover.order
     slices = [p for p in _closing(line, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
@@ -367,7 +367,7 @@ def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
             smallest = min(slices, key=lambda placed: placed.left)
             grown = _tradable(line, smallest.left + max(lacking, ZERO), cover.trigger)
             if lacking < ZERO or grown >= smallest.left * (1 + MIN_GROWTH):
-                yield Wish(Rank.CANCEL, smallest)
+                yield Task(Rank.CANCEL, smallest)
     elif lacking <= _free(line, stop.request.side) + total(placed.left for placed in leaving):
         drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
         for target, quantity, trigger in active if line.market.has_oco and not stop.failures else ():
@@ -378,4 +378,4 @@ def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Wish]:
                 and quantity >= cover.quantity
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
-        yield Wish(Rank.PROTECT, drafts, stop.retry_at)
+        yield Task(Rank.PROTECT, drafts, stop.retry_at)

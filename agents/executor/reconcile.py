@@ -13,6 +13,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
+from quorum.agents.common.money import ZERO, floor_to_step, plain, total
 from quorum.agents.executor.log import margined_cost, report, write
 from quorum.agents.executor.markets import trouble
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
@@ -29,7 +30,6 @@ from quorum.agents.executor.state import (
     State,
     covered,
 )
-from quorum.agents.rules.money import ZERO, floor_to_step, plain, total
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
 from quorum.schemas.events.placements import AccountReconciled, OtherHoldingChanged
 from quorum.schemas.venue import Holdings

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import accept, end, signal
 from quorum.agents.executor.messages import Find
 from quorum.agents.executor.state import (
@@ -18,7 +19,6 @@ from quorum.agents.executor.state import (
     State,
     sealed,
 )
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal

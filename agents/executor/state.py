@@ -10,9 +10,9 @@ from decimal import Decimal
 
 from msgspec import Struct, field
 
+from quorum.agents.common.money import ZERO, total
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.messages import Command, instrument_of
-from quorum.agents.rules.money import ZERO, total
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.events.execution import OrderRequested, OrderRole, ReleaseRequested, Side

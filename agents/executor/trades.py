@@ -11,12 +11,12 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
+from quorum.agents.common.money import COST_STEP, ZERO, plain, quantize, total
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import report, signal, write
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import OVERLAP_NS, POLL_NS, Difference, Line, Placed, Sighting, State, covered, sealed
-from quorum.agents.rules.money import COST_STEP, ZERO, plain, quantize, total
-from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.execution import EXTERNAL, FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.placements import OtherHoldingChanged

@@ -1,6 +1,6 @@
 """Maintains incremental indicators per instrument, and the tone of vetted texts.
 
-`agents.rules.indicators.step` updates all indicators, row by row, in the desk's scan.
+`agents.common.indicators.step` updates all indicators, row by row, in the desk's scan.
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ from collections.abc import Iterable
 
 import numpy as np
 
+from quorum.agents.common.indicators import learn
+from quorum.agents.common.records import BARS, BUCKET, CLOSED, COLUMNS, PRICE, Settings
 from quorum.agents.frame import QUOTE, Floats, Frame
-from quorum.agents.rules.indicators import learn
-from quorum.agents.rules.records import BARS, BUCKET, CLOSED, COLUMNS, PRICE, Settings
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.market import IngestionState, MarketState, Quote, Tone, bars_needed
 from quorum.agents.state.view import View

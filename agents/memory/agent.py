@@ -12,17 +12,17 @@ from typing import cast
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.calendar import weekday_of
+from quorum.agents.common.money import ZERO
+from quorum.agents.common.regime import regime_of
+from quorum.agents.common.sizing import Sizing
+from quorum.agents.common.snapshot import NEVER, Moves, State
 from quorum.agents.memory.conditions import conditions_of
 from quorum.agents.memory.history import History, Stored
 from quorum.agents.memory.search import matches
 from quorum.agents.memory.similar import similar
 from quorum.agents.memory.situation import patterns_of, vector_of
 from quorum.agents.memory.status import Lesson
-from quorum.agents.rules.calendar import weekday_of
-from quorum.agents.rules.money import ZERO
-from quorum.agents.rules.regime import regime_of
-from quorum.agents.rules.sizing import Sizing
-from quorum.agents.rules.snapshot import NEVER, Moves, State
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.entry import Entry, Reading, Rejects
 from quorum.agents.state.view import View

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.memory.agent import Memory
 from quorum.agents.memory.conditions import case_of
 from quorum.agents.memory.search import Case, search
 from quorum.agents.memory.status import Lesson
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import name_of

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from decimal import Decimal
 
+from quorum.agents.common.money import magnitude, plain
+from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.memory.agent import Memory, Opening, situation_now
 from quorum.agents.memory.similar import similar, win_rate
-from quorum.agents.rules.money import magnitude, plain
-from quorum.agents.rules.sizing import SIDE_OF
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected

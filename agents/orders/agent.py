@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from decimal import Decimal
 
-from quorum.agents.rules.money import ZERO, add, plain
-from quorum.agents.rules.order import MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, Levels, Order
-from quorum.agents.rules.snapshot import NEVER, Moves
+from quorum.agents.common.money import ZERO, add, plain
+from quorum.agents.common.order import MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, Levels, Order
+from quorum.agents.common.snapshot import NEVER, Moves
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.orders import OrdersState, Schedule
 from quorum.agents.state.view import View

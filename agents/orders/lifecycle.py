@@ -1,4 +1,4 @@
-"""Turns approvals into orders, and follows each order through one table of states, `rules.order.TRANSITIONS`.
+"""Turns approvals into orders, and follows each order through one table of states, `common.order.TRANSITIONS`.
 
 An entry is sent with its stop and its target, which become active on its first fill and rest until the position is
 closed, even while an exit is working. An entry that is still filling is canceled when a breaker trips, an operator
@@ -14,10 +14,9 @@ from typing import cast
 
 import msgspec
 
-from quorum.agents.orders.agent import Orders
-from quorum.agents.rules.commands import TOO_OLD, is_old
-from quorum.agents.rules.money import ZERO, add, magnitude, multiply, percent_of, subtract, total
-from quorum.agents.rules.order import (
+from quorum.agents.common.commands import TOO_OLD, is_old
+from quorum.agents.common.money import ZERO, add, magnitude, multiply, percent_of, subtract, total
+from quorum.agents.common.order import (
     DONE,
     MAX_ATTEMPTS,
     OTHER,
@@ -28,8 +27,9 @@ from quorum.agents.rules.order import (
     Levels,
     Order,
 )
-from quorum.agents.rules.position import sign
-from quorum.agents.rules.sizing import limits_with
+from quorum.agents.common.position import sign
+from quorum.agents.common.sizing import limits_with
+from quorum.agents.orders.agent import Orders
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import (

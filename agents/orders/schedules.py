@@ -10,11 +10,11 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from quorum.agents.common.money import exact
+from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
+from quorum.agents.common.sizing import before_close, patience_s
 from quorum.agents.orders.agent import Orders
 from quorum.agents.orders.children import Cancel, Child, End, next_move
-from quorum.agents.rules.money import exact
-from quorum.agents.rules.records import PRICE, SEEN_OCCURRED_AT
-from quorum.agents.rules.sizing import before_close, patience_s
 from quorum.agents.state.orders import Schedule
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged

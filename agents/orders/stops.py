@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from decimal import Decimal
 
+from quorum.agents.common.money import ZERO, multiply
+from quorum.agents.common.order import OTHER, Levels, Order
+from quorum.agents.common.sizing import level_on_tick
 from quorum.agents.orders.agent import Orders
-from quorum.agents.rules.money import ZERO, multiply
-from quorum.agents.rules.order import OTHER, Levels, Order
-from quorum.agents.rules.sizing import level_on_tick
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import ExitKind, OrderFilled
 

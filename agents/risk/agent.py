@@ -8,16 +8,16 @@ from math import inf
 import numpy as np
 from msgspec.structs import asdict
 
+from quorum.agents.common.authority import Authority
+from quorum.agents.common.kernels import Specialized
+from quorum.agents.common.limits import losses
+from quorum.agents.common.money import exact
+from quorum.agents.common.records import Limits
+from quorum.agents.common.sizing import limits_with, permitted
+from quorum.agents.common.snapshot import NEVER, Moves, State
 from quorum.agents.risk.breakers.windows import RING, Search
 from quorum.agents.risk.checks.run import Checks
 from quorum.agents.risk.checks.table import CHECKS
-from quorum.agents.rules.authority import Authority
-from quorum.agents.rules.kernels import Specialized
-from quorum.agents.rules.limits import losses
-from quorum.agents.rules.money import exact
-from quorum.agents.rules.records import Limits
-from quorum.agents.rules.sizing import limits_with, permitted
-from quorum.agents.rules.snapshot import NEVER, Moves, State
 from quorum.agents.series.checks import checks_in
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.state.agent import Agent

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from quorum.agents.common.records import BARS
+from quorum.agents.common.sizing import BAR_WAIT_NS, RETRY_S, WAITING_FOR_BARS, When, proposed_again
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
-from quorum.agents.rules.records import BARS
-from quorum.agents.rules.sizing import BAR_WAIT_NS, RETRY_S, WAITING_FOR_BARS, When, proposed_again
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.state.risk import Constraint
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.events.accounting import PositionChanged

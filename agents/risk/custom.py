@@ -11,12 +11,12 @@ from decimal import Decimal
 from functools import partial
 from math import ceil, isfinite
 
+from quorum.agents.common.money import COST_STEP, exact, floor_to_step, multiply, subtract
+from quorum.agents.common.sizing import Bound, Denial, Sizing, entry_price
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import trip_custom
 from quorum.agents.risk.checks.run import OwnChecks
-from quorum.agents.rules.money import COST_STEP, exact, floor_to_step, multiply, subtract
-from quorum.agents.rules.sizing import Bound, Denial, Sizing, entry_price
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.series.checks import Account, Cap, Entry, Halt
 from quorum.agents.series.evaluate import MAX_MINUTES, AnswerError, described, hour_of, weekday_of
 from quorum.agents.series.loading import printable

@@ -11,13 +11,13 @@ from decimal import Decimal
 
 import msgspec
 
+from quorum.agents.common.money import CENT, ZERO, add, multiply, plain, to_cent, to_tick
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, approval_of, exit_approval, patience_s
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.routing import choose_listing
 from quorum.agents.risk.sizer import last_price, resize, size_entry, size_exit
-from quorum.agents.rules.money import CENT, ZERO, add, multiply, plain, to_cent, to_tick
-from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.sizing import ALREADY, SIDE_OF, Denial, Sizing, approval_of, exit_approval, patience_s
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import ClockTicked, KillSwitchPulled, TradeConfirmed, TradeDeclined, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.state.risk import Roll
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged

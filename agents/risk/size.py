@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from decimal import Decimal
 from math import sqrt
 
-from quorum.agents.rules.levels import MIN_DISTANCE
-from quorum.agents.rules.money import ONE, add, divide, exact, multiply, percent_of, plain, to_cent
-from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.records import ATR, BARS, VARIANCE
-from quorum.agents.rules.sizing import LEAST_MOVE_TICKS, Denial, Sizing, entry_price
+from quorum.agents.common.levels import MIN_DISTANCE
+from quorum.agents.common.money import ONE, add, divide, exact, multiply, percent_of, plain, to_cent
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.records import ATR, BARS, VARIANCE
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, Denial, Sizing, entry_price
 from quorum.agents.state.portfolio import Totals
 from quorum.agents.state.view import View
 from quorum.schemas.book.risk import RiskSettings

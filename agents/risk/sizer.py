@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from decimal import Decimal
 
+from quorum.agents.common.money import ZERO, exact, multiply, to_tick
+from quorum.agents.common.records import PRICE
+from quorum.agents.common.sizing import Denial, Sizing, set_levels
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.custom import own_checks
 from quorum.agents.risk.size import still_wanted, wanted
-from quorum.agents.rules.money import ZERO, exact, multiply, to_tick
-from quorum.agents.rules.records import PRICE
-from quorum.agents.rules.sizing import Denial, Sizing, set_levels
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import Side
 

@@ -13,10 +13,10 @@ from typing import Any, cast
 
 import msgspec
 
+from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
+from quorum.agents.common.snapshot import NEVER, Moves, State
 from quorum.agents.rollout.record import TrackRecord, accuracy_of, deterioration, objection, silence
 from quorum.agents.rollout.rounds import Question, Round
-from quorum.agents.rules.records import PRICE, SEEN_OCCURRED_AT
-from quorum.agents.rules.snapshot import NEVER, Moves, State
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import Panel, View
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event

@@ -7,7 +7,7 @@ from math import fsum, sqrt
 
 import msgspec
 
-from quorum.agents.rules.accuracy import WHOLE
+from quorum.agents.common.accuracy import WHOLE
 from quorum.agents.series.exact import log
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.events.rollout import Standing

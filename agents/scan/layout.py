@@ -8,9 +8,9 @@ from __future__ import annotations
 from math import inf
 from typing import NamedTuple
 
+from quorum.agents.common.kernels import inlined
+from quorum.agents.common.records import DAY_START, Limits
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.kernels import inlined
-from quorum.agents.rules.records import DAY_START, Limits
 
 
 class Arrays(NamedTuple):

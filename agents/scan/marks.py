@@ -8,8 +8,8 @@ from itertools import repeat
 
 import msgspec
 
+from quorum.agents.common.money import ONE, add, exact, multiply
 from quorum.agents.frame import Floats
-from quorum.agents.rules.money import ONE, add, exact, multiply
 from quorum.agents.state.portfolio import Accounts
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked, clock_tick

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from quorum.agents.common.kernels import kernel
 from quorum.agents.frame import BAR, TRADE, Floats, Frame, Ints
-from quorum.agents.rules.kernels import kernel
 
 
 @kernel

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from quorum.agents.frame import BAR, Columns, Floats, Ints
-from quorum.agents.rules.indicators import ema_side, step
-from quorum.agents.rules.kernels import in_place, inlined
-from quorum.agents.rules.limits import equity_with, is_later, is_limited, is_whole, losses
-from quorum.agents.rules.records import (
+from quorum.agents.common.indicators import ema_side, step
+from quorum.agents.common.kernels import in_place, inlined
+from quorum.agents.common.limits import equity_with, is_later, is_limited, is_whole, losses
+from quorum.agents.common.records import (
     DAY_START,
     FLASH_MOVE,
     HIGHEST,
@@ -17,6 +16,7 @@ from quorum.agents.rules.records import (
     settings_of,
     store_row,
 )
+from quorum.agents.frame import BAR, Columns, Floats, Ints
 from quorum.agents.scan.layout import Arrays, NoteBuffer, Terms, Watch, bounds_of, store_seen, terms_of
 from quorum.agents.scan.touch import touches
 from quorum.schemas.base import NS_PER_DAY

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from quorum.agents.common.kernels import inlined, kernel
+from quorum.agents.common.records import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES
 from quorum.agents.frame import BAR, TRADE, Columns, Floats
-from quorum.agents.rules.kernels import inlined, kernel
-from quorum.agents.rules.records import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES
 from quorum.schemas.base import NS_PER_S
 
 (

@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.snapshot import Moves, State, pack, unpack
+from quorum.agents.common.snapshot import Moves, State, pack, unpack
 from quorum.agents.state.view import View
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.operations import AlertRaised

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.rules.calendar import Calendar
-from quorum.agents.rules.money import ZERO
-from quorum.agents.rules.sizing import Bound, Reason, Sizing
+from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.money import ZERO
+from quorum.agents.common.sizing import Bound, Reason, Sizing
 from quorum.agents.state.view import View
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.decisions import Checked, TradeProposed

@@ -7,9 +7,9 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
+from quorum.agents.common.records import PRICE
+from quorum.agents.common.snapshot import State
 from quorum.agents.frame import Floats
-from quorum.agents.rules.records import PRICE
-from quorum.agents.rules.snapshot import State
 from quorum.agents.text.gist import Gist
 from quorum.schemas.base import base_of
 from quorum.schemas.book.book import Book

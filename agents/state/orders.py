@@ -9,10 +9,10 @@ from typing import Self
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import ZERO, add, multiply, subtract
-from quorum.agents.rules.order import PROTECTIVE, SIGN, Order
-from quorum.agents.rules.sizing import level_on_tick
-from quorum.agents.rules.snapshot import Moves, State
+from quorum.agents.common.money import ZERO, add, multiply, subtract
+from quorum.agents.common.order import PROTECTIVE, SIGN, Order
+from quorum.agents.common.sizing import level_on_tick
+from quorum.agents.common.snapshot import Moves, State
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
 

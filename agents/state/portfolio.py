@@ -9,9 +9,9 @@ from functools import cached_property
 import msgspec
 import numpy as np
 
-from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, plain, subtract
-from quorum.agents.rules.position import OpenTrade, Position
-from quorum.agents.rules.snapshot import State
+from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, plain, subtract
+from quorum.agents.common.position import OpenTrade, Position
+from quorum.agents.common.snapshot import State
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked

@@ -8,9 +8,9 @@ from typing import Literal, NamedTuple, Self
 import msgspec
 import numpy as np
 
-from quorum.agents.rules.authority import Authority
-from quorum.agents.rules.sizing import Sizing
-from quorum.agents.rules.snapshot import NEVER, Moves, State
+from quorum.agents.common.authority import Authority
+from quorum.agents.common.sizing import Sizing
+from quorum.agents.common.snapshot import NEVER, Moves, State
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Breaker
 

@@ -8,8 +8,8 @@ from typing import NamedTuple, Self
 import msgspec
 import numpy as np
 
-from quorum.agents.rules.money import ZERO
-from quorum.agents.rules.snapshot import NEVER, Moves, State
+from quorum.agents.common.money import ZERO
+from quorum.agents.common.snapshot import NEVER, Moves, State
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import ExitKind
 

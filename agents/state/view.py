@@ -9,13 +9,13 @@ from typing import NamedTuple, get_args
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.calendar import calendars
-from quorum.agents.rules.limits import fall_pct
-from quorum.agents.rules.margin import Holding
-from quorum.agents.rules.money import ZERO, add, exact, multiply, negative, subtract, total
-from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.records import PRICE, SEEN_OCCURRED_AT
-from quorum.agents.rules.snapshot import State
+from quorum.agents.common.calendar import calendars
+from quorum.agents.common.limits import fall_pct
+from quorum.agents.common.margin import Holding
+from quorum.agents.common.money import ZERO, add, exact, multiply, negative, subtract, total
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
+from quorum.agents.common.snapshot import State
 from quorum.agents.state.market import MarketState, names
 from quorum.agents.state.orders import OrdersState
 from quorum.agents.state.portfolio import PortfolioState

@@ -7,9 +7,9 @@ from typing import Self
 import msgspec
 import numpy as np
 
-from quorum.agents.rules.accuracy import NO_OUTCOMES, Accuracy, calibrated
-from quorum.agents.rules.scorecards import Scorecards
-from quorum.agents.rules.snapshot import NEVER, Moves, State
+from quorum.agents.common.accuracy import NO_OUTCOMES, Accuracy, calibrated
+from quorum.agents.common.scorecards import Scorecards
+from quorum.agents.common.snapshot import NEVER, Moves, State
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged

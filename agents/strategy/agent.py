@@ -11,12 +11,12 @@ from math import inf, isnan, nan
 
 import numpy as np
 
+from quorum.agents.common.levels import atr_distance, nearest_stop, on_side
+from quorum.agents.common.position import sign
+from quorum.agents.common.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
+from quorum.agents.common.sizing import conviction_of, entry_price
+from quorum.agents.common.snapshot import NEVER, Moves
 from quorum.agents.frame import Floats
-from quorum.agents.rules.levels import atr_distance, nearest_stop, on_side
-from quorum.agents.rules.position import sign
-from quorum.agents.rules.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
-from quorum.agents.rules.sizing import conviction_of, entry_price
-from quorum.agents.rules.snapshot import NEVER, Moves
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.graph import Graph, Wanted
 from quorum.agents.series.loading import graph_of, printable

@@ -13,11 +13,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import CONTEXT, ZERO, divide, exact, plain
-from quorum.agents.rules.order import NOT_RESTING, SIGN, Order
-from quorum.agents.rules.records import ATR, BARS, PRICE, SEEN_AT
-from quorum.agents.rules.sizing import LEAST_MOVE_TICKS, RETRY_S, When, proposed_again
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.money import CONTEXT, ZERO, divide, exact, plain
+from quorum.agents.common.order import NOT_RESTING, SIGN, Order
+from quorum.agents.common.records import ATR, BARS, PRICE, SEEN_AT
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, RETRY_S, When, proposed_again
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.strategy import Managed
 from quorum.agents.strategy.agent import NO_LEVEL, Strategy
 from quorum.agents.strategy.gap import next_side

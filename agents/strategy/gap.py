@@ -10,11 +10,11 @@
 
 from __future__ import annotations
 
-from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.position import sign
-from quorum.agents.rules.records import BARS
-from quorum.agents.rules.sizing import When, proposed_again
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.position import sign
+from quorum.agents.common.records import BARS
+from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import Constraint
 from quorum.agents.state.view import View
 from quorum.agents.strategy.agent import Strategy

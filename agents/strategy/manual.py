@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.rules.commands import TOO_OLD, is_old
-from quorum.agents.rules.levels import FARTHEST, atr_distance, nearest_stop
-from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.records import ATR, BARS, PRICE
-from quorum.agents.rules.sizing import SIDE_OF, entry_price
+from quorum.agents.common.commands import TOO_OLD, is_old
+from quorum.agents.common.levels import FARTHEST, atr_distance, nearest_stop
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.records import ATR, BARS, PRICE
+from quorum.agents.common.sizing import SIDE_OF, entry_price
 from quorum.agents.state.strategy import ManualTrade
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import next_side

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from quorum.agents.rules.position import sign
-from quorum.agents.rules.records import BARS
-from quorum.agents.rules.sizing import When, proposed_again
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.position import sign
+from quorum.agents.common.records import BARS
+from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged

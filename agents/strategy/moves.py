@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.rules.money import ZERO, exact, floor_to_step, to_tick
-from quorum.agents.rules.sizing import level_on_tick
+from quorum.agents.common.money import ZERO, exact, floor_to_step, to_tick
+from quorum.agents.common.sizing import level_on_tick
 from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import Managed
 from quorum.schemas.book.book import Instrument

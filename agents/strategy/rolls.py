@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import ZERO, divide, magnitude, multiply, plain
-from quorum.agents.rules.records import BARS
+from quorum.agents.common.money import ZERO, divide, magnitude, multiply, plain
+from quorum.agents.common.records import BARS
 from quorum.agents.state.risk import Roll
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import close_gap

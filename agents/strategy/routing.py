@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.rules.sizing import BAR_WAIT_NS, WAITING_FOR_BARS
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.sizing import BAR_WAIT_NS, WAITING_FOR_BARS
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import close_gap
 from quorum.schemas.base import Event

@@ -13,10 +13,10 @@ from typing import cast
 
 import msgspec
 
+from quorum.agents.common.position import sign
+from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame
-from quorum.agents.rules.position import sign
-from quorum.agents.rules.sizing import When, proposed_again
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
 from quorum.agents.series.score import in_words

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.rules.records import BARS
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.records import BARS
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import is_voided, voting_setup
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import close_gap

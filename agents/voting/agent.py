@@ -7,7 +7,7 @@ from collections.abc import Callable
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.rules.snapshot import Moves
+from quorum.agents.common.snapshot import Moves
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import ConsensusState, OutcomesState, QuestionsState, ScreenState, VotingState

@@ -17,9 +17,9 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.accuracy import EQUAL, WHOLE, Accuracy, weights_of
-from quorum.agents.rules.levels import levels_of
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.accuracy import EQUAL, WHOLE, Accuracy, weights_of
+from quorum.agents.common.levels import levels_of
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import OpenQuestion, takes_side, voting_setup
 from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import NS_PER_MIN, Event

@@ -12,8 +12,8 @@ from math import inf
 
 import numpy as np
 
+from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.frame import BAR, TRADE, Floats, Frame, Ints
-from quorum.agents.rules.kernels import inlined, kernel
 
 FREE = -1
 """Instrument of a slot that tracks no prediction."""

@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from heapq import heappop, heappush, heapreplace
 from operator import attrgetter
 
-from quorum.agents.rules.records import PRICE, SEEN_AT
-from quorum.agents.rules.regime import REGIMES, regime_index
-from quorum.agents.rules.scorecards import TIMEFRAMES, timeframe_index
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.records import PRICE, SEEN_AT
+from quorum.agents.common.regime import REGIMES, regime_index
+from quorum.agents.common.scorecards import TIMEFRAMES, timeframe_index
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import Prediction
 from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event

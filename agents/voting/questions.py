@@ -12,10 +12,10 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from quorum.agents.common.indicators import shown
+from quorum.agents.common.records import SEEN_AT
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import row_id
-from quorum.agents.rules.indicators import shown
-from quorum.agents.rules.records import SEEN_AT
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.state.voting import SeenText
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.voting.agent import Voting

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import voting_setup
 from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event

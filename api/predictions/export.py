@@ -7,7 +7,7 @@ import io
 
 from msgspec.structs import asdict
 
-from quorum.agents.rules.money import plain
+from quorum.agents.common.money import plain
 from quorum.api.predictions.scores import Latency, ModelScore, ModelScores
 from quorum.reports.measures.scorecard import HitRate
 from quorum.reports.measures.trades import iso

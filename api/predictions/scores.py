@@ -9,8 +9,8 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from quorum.agents.rules.regime import REGIMES
-from quorum.agents.rules.scorecards import TIMEFRAMES
+from quorum.agents.common.regime import REGIMES
+from quorum.agents.common.scorecards import TIMEFRAMES
 from quorum.agents.voting.consensus import ACTIONS
 from quorum.api.predictions.columns import Columns, between, where
 from quorum.reports.measures.calibration import Calibration, calibration_of

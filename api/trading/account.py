@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorum.agents.rules.money import ZERO, exact, to_cent
+from quorum.agents.common.money import ZERO, exact, to_cent
 from quorum.api.trading.orders import order_of, venue_order
 from quorum.api.trading.views import Account, Order, Position, Quote, Ticker
 from quorum.reports.state import BookState, InstrumentState

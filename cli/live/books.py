@@ -76,7 +76,7 @@ def apply(
 
 def _changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
     """Yield the book's name and the path of each limit that differs from the running book's."""
-    from quorum.agents.rules.changes import differences
+    from quorum.agents.common.changes import differences
 
     running = {book.name: book for book in registry.books}
     for book in books:
@@ -171,7 +171,7 @@ def retire(
 
     Example: quorum books retire btc --reason "replaced by btc-2"
     """
-    from quorum.agents.rules.changes import retirement_refusal
+    from quorum.agents.common.changes import retirement_refusal
     from quorum.agents.running import held_by
     from quorum.schemas.events.control import BookRetirementRequested
     from quorum.streams.ops.changes import present_state
@@ -223,7 +223,7 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
 
     Sends nothing. Raises BookError if one of them cannot be applied.
     """
-    from quorum.agents.rules.changes import sharing_refusal
+    from quorum.agents.common.changes import sharing_refusal
 
     names = [book.name for book in books]
     twice = sorted({name for name in names if names.count(name) > 1})
@@ -253,8 +253,8 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
 
 def _effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
     """Yield lines that describe what a change does to a running book. Raises BookError if it is not allowed now."""
+    from quorum.agents.common.changes import Held, change_refusal, differences
     from quorum.agents.risk.checks.room import withdrawable
-    from quorum.agents.rules.changes import Held, change_refusal, differences
     from quorum.agents.running import held_by
     from quorum.streams.ops.changes import present_state
 

@@ -7,11 +7,22 @@ from __future__ import annotations
 
 from decimal import Decimal
 
+from quorum.agents.common.margin import Holding, cushion, liquidation_price, price_after
+from quorum.agents.common.money import (
+    ZERO,
+    add,
+    divide,
+    exact,
+    magnitude,
+    multiply,
+    negative,
+    plain,
+    quantize,
+    subtract,
+)
+from quorum.agents.common.position import Position, change_position
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR
-from quorum.agents.rules.margin import Holding, cushion, liquidation_price, price_after
-from quorum.agents.rules.money import ZERO, add, divide, exact, magnitude, multiply, negative, plain, quantize, subtract
-from quorum.agents.rules.position import Position, change_position
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs
 from quorum.replay.exchange.holdings import Carried, ExchangeState

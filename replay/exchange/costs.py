@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.rules.money import (
+from quorum.agents.common.money import (
     ONE,
     ZERO,
     add,

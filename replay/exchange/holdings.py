@@ -12,9 +12,9 @@ from decimal import Decimal
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import ZERO, add, divide, floor_to_step, multiply, plain, subtract
-from quorum.agents.rules.order import NOT_RESTING
-from quorum.agents.rules.snapshot import Moves
+from quorum.agents.common.money import ZERO, add, divide, floor_to_step, multiply, plain, subtract
+from quorum.agents.common.order import NOT_RESTING
+from quorum.agents.common.snapshot import Moves
 from quorum.replay.exchange.matching import Seen, Working, empty_seen
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.errors import BookError

@@ -14,8 +14,8 @@ from typing import Literal, NamedTuple
 import msgspec
 import numpy as np
 
+from quorum.agents.common.kernels import in_place
 from quorum.agents.frame import BAR, QUOTE, TRADE, Columns
-from quorum.agents.rules.kernels import in_place
 from quorum.agents.scan.layout import Bounds
 from quorum.replay.exchange.path import Leg, Moment, Phase, opening, prices_for
 from quorum.schemas.events.execution import OrderRequested, OrderType

@@ -10,9 +10,9 @@ from collections import OrderedDict
 
 import numpy as np
 
+from quorum.agents.common.kernels import Specialized
+from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.frame import TRADE, Frame
-from quorum.agents.rules.kernels import Specialized
-from quorum.agents.rules.snapshot import NEVER, pack, unpack
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
 from quorum.replay.exchange.costs import below_min_notional, refusal

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from copy import copy
 from decimal import Decimal
 
+from quorum.agents.common.money import ZERO, add, exact, multiply, plain, subtract
 from quorum.agents.frame import BAR
-from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.holdings import ExchangeState, Holdings

@@ -8,7 +8,7 @@ from math import inf, isfinite
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.rules.sizing import When, proposed_again
+from quorum.agents.common.sizing import When, proposed_again
 from quorum.reports.explain.describe import describe, describe_neighbour
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book

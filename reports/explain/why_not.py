@@ -7,8 +7,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.rules.calendar import Calendar
-from quorum.agents.rules.sizing import RETRY_S, When, proposed_again
+from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.sizing import RETRY_S, When, proposed_again
 from quorum.formats import moment, span
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.misses import Miss, misses, setting_of

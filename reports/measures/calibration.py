@@ -13,8 +13,8 @@ from math import fsum
 import msgspec
 import numpy as np
 
+from quorum.agents.common.accuracy import BINS
 from quorum.agents.frame import Floats
-from quorum.agents.rules.accuracy import BINS
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 
 DIGITS = 6

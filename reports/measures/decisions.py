@@ -13,8 +13,8 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from quorum.agents.rules.money import plain, quantize
-from quorum.agents.rules.sizing import SCALINGS
+from quorum.agents.common.money import plain, quantize
+from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.state.voting import takes_side
 from quorum.reports.measures.calibration import Calibration
 from quorum.schemas.events.accounting import VOTE_NAME

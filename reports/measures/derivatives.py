@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import msgspec
 
 from quorum import formats
-from quorum.agents.rules.money import ZERO
+from quorum.agents.common.money import ZERO
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

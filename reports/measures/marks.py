@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, subtract, total
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.money import ZERO, add, exact, magnitude, multiply, subtract, total
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.reports.measures.curves import Curve, counted_days, daily_returns, returns_per_year
 from quorum.schemas.base import NS_PER_DAY

@@ -8,8 +8,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.frame import BAR, TRADE, Columns, Floats, Frame, Ints
-from quorum.agents.rules.kernels import inlined, kernel
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.rules.sizing import When, proposed_again
+from quorum.agents.common.sizing import When, proposed_again
 from quorum.agents.strategy.rule import NOT_AMENDED, NOT_SHORTABLE
 from quorum.reports.measures.derivatives import DerivativesWatch
 from quorum.reports.measures.markets.holdings import Holdings

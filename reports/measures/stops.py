@@ -6,7 +6,7 @@ from collections import Counter
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.rules.money import ZERO, exact
+from quorum.agents.common.money import ZERO, exact
 from quorum.reports.resting import level_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested

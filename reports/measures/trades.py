@@ -13,9 +13,9 @@ from typing import Literal, NamedTuple, get_args
 
 import numpy as np
 
+from quorum.agents.common.money import ZERO, exact
+from quorum.agents.common.position import OpenTrade
 from quorum.agents.frame import Floats
-from quorum.agents.rules.money import ZERO, exact
-from quorum.agents.rules.position import OpenTrade
 from quorum.reports.measures.stops import StopCosts, StopFills
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book

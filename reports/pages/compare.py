@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.rules.changes import differences
-from quorum.agents.rules.money import CONTEXT
+from quorum.agents.common.changes import differences
+from quorum.agents.common.money import CONTEXT
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.answers import Coverage
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS

@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 
 from quorum import formats
-from quorum.agents.rules.money import CONTEXT
+from quorum.agents.common.money import CONTEXT
 from quorum.reports.pages.page import FEW_DAYS, templates, without_section
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import DivergedError

@@ -12,7 +12,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.rules.money import CONTEXT
+from quorum.agents.common.money import CONTEXT
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.pages.page import write_report
 from quorum.reports.pages.results import Ended, Results, Summary, read_results

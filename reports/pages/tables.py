@@ -10,7 +10,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from quorum.agents.rules.money import plain
+from quorum.agents.common.money import plain
 from quorum.reports.explain.describe import one_line
 from quorum.reports.measures.trades import iso
 from quorum.reports.pages.figures import numbered_trades

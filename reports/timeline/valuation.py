@@ -10,9 +10,9 @@ from typing import Any, get_args
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.limits import fall_pct
-from quorum.agents.rules.margin import Holding, liquidation_price
-from quorum.agents.rules.money import ZERO, add, exact, multiply, plain, subtract, to_cent
+from quorum.agents.common.limits import fall_pct
+from quorum.agents.common.margin import Holding, liquidation_price
+from quorum.agents.common.money import ZERO, add, exact, multiply, plain, subtract, to_cent
 from quorum.agents.state.voting import is_voided, voting_setup
 from quorum.reports.projection import Projection
 from quorum.reports.state import (

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import CENT, add, quantize, subtract
+from quorum.agents.common.money import CENT, add, quantize, subtract
 from quorum.agents.voting.screen import ends_question
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Data, backtest

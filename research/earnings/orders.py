@@ -11,7 +11,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import COST_STEP, divide, multiply, plain, quantize, total
+from quorum.agents.common.money import COST_STEP, divide, multiply, plain, quantize, total
 from quorum.reports.pages.earnings import ChangedOrder, Filled
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, forced_by

@@ -10,7 +10,7 @@ from itertools import zip_longest
 import msgspec
 
 from quorum import jit
-from quorum.agents.rules.money import CENT, exact, quantize, subtract
+from quorum.agents.common.money import CENT, exact, quantize, subtract
 from quorum.formats import moment
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.whatif import same_inputs

@@ -11,8 +11,8 @@ from decimal import Decimal
 
 import msgspec
 
+from quorum.agents.common.money import ZERO, plain
 from quorum.agents.desk import Desk
-from quorum.agents.rules.money import ZERO, plain
 from quorum.research.gap.session import Counterparts
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged

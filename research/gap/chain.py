@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import CONTEXT, ZERO, plain
+from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.research.gap.account import Account, Changed, changes
 from quorum.research.gap.host import Host
 from quorum.research.gap.inputs import Inputs

@@ -13,9 +13,9 @@ from itertools import count
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK

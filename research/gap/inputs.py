@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame
-from quorum.agents.rules.snapshot import NEVER
 from quorum.replay.engine import RANK_OF
 from quorum.research.gap.market import Compared, Market, on_time, ranked
 from quorum.research.gap.session import Session, Timed, live_rank

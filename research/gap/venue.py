@@ -6,8 +6,8 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.rules.money import ZERO, plain, quantize
-from quorum.agents.rules.order import PROTECTIVE
+from quorum.agents.common.money import ZERO, plain, quantize
+from quorum.agents.common.order import PROTECTIVE
 from quorum.replay.engine import FILLS_RANK
 from quorum.replay.exchange.costs import FEE_STEP
 from quorum.replay.exchange.matching import Hit, Liquidity, Working

@@ -14,8 +14,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from quorum.agents.common.kernels import kernel
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints
-from quorum.agents.rules.kernels import kernel
 from quorum.connectors.archive.columns import faults
 from quorum.connectors.store.cache import SMALL_BYTES
 from quorum.schemas.errors import ArchiveError

@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import numpy as np
 
+from quorum.agents.common.authority import Authority
+from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.frame import Floats, Frame
-from quorum.agents.rules.authority import Authority
-from quorum.agents.rules.snapshot import pack, unpack
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
 from quorum.connectors.files.trust import is_trusted, trusted_copy

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.rules.calendar import calendars
+from quorum.agents.common.calendar import calendars
 from quorum.connectors.alerts.routes import Routes
 from quorum.reports.projection import Mark
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event

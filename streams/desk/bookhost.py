@@ -8,7 +8,7 @@ from hashlib import blake2b, sha256
 
 import msgspec
 
-from quorum.agents.rules.records import BARS
+from quorum.agents.common.records import BARS
 from quorum.agents.running import RunningBook, bars_needed_by
 from quorum.agents.series.warmup import is_warm
 from quorum.replay.software import Software, this_software

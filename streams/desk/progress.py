@@ -6,7 +6,7 @@ executor's states use the same keys as its progress.
 
 from __future__ import annotations
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.events.operations import JournalProcessed
 
 

@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.agents.common.changes import sharing_refusal
 from quorum.agents.executor.state import covered, sealed
-from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.venues.opening import instruments_at
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.book import Book

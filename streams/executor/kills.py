@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from confluent_kafka import OFFSET_BEGINNING
 from msgspec.structs import replace
 
+from quorum.agents.common.authority import MAX_AGE_NS, Authority
 from quorum.agents.executor.messages import Kill
-from quorum.agents.rules.authority import MAX_AGE_NS, Authority
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS

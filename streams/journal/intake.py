@@ -11,8 +11,8 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
+from quorum.agents.common.changes import sharing_refusal
 from quorum.agents.desk import Desk
-from quorum.agents.rules.changes import sharing_refusal
 from quorum.connectors.files.trust import is_trusted
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of

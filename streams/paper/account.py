@@ -22,8 +22,8 @@ from typing import cast
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame
-from quorum.agents.rules.snapshot import NEVER
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of

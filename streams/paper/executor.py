@@ -17,7 +17,7 @@ from typing import cast
 
 from confluent_kafka import Message, TopicPartition
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode

@@ -19,7 +19,7 @@ from typing import cast
 from confluent_kafka import Message, Producer
 from msgspec.structs import replace
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.replay.engine import CLOCK_RANK, MARKET_RANK
 from quorum.replay.pace import WallPacer
 from quorum.schemas.base import NS_PER_MIN, Event, derived_id

@@ -10,8 +10,8 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.rules.money import ZERO, add, subtract
-from quorum.agents.rules.order import DONE, TRANSITIONS, Status
+from quorum.agents.common.money import ZERO, add, subtract
+from quorum.agents.common.order import DONE, TRANSITIONS, Status
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.agents.rules.money import ONE, ZERO, add, divide, floor_to_step, multiply, plain
+from quorum.agents.common.money import ONE, ZERO, add, divide, floor_to_step, multiply, plain
 from quorum.schemas.base import derived_id
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.execution import CancelRequested, OrderRequested

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.rules.money import ZERO, add, multiply, subtract
-from quorum.agents.rules.order import SIGN
+from quorum.agents.common.money import ZERO, add, multiply, subtract
+from quorum.agents.common.order import SIGN
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderFilled, OrderRejected, OrderRequested
 from quorum.testkit.conformance.played import Breach, Case, Reply

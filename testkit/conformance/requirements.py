@@ -11,8 +11,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.rules.money import ZERO, add, subtract
-from quorum.agents.rules.order import TRANSITIONS, Status
+from quorum.agents.common.money import ZERO, add, subtract
+from quorum.agents.common.order import TRANSITIONS, Status
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderCanceled, OrderExpired, OrderFilled
 from quorum.testkit.conformance import protection

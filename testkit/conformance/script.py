@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from decimal import Decimal
 
-from quorum.agents.rules.money import ONE, divide
+from quorum.agents.common.money import ONE, divide
 from quorum.schemas.base import NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.streams.kafka.settings import Kafka

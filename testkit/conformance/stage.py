@@ -15,7 +15,7 @@ from typing import Any, Self, cast
 import msgspec
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 
-from quorum.agents.rules.money import ZERO
+from quorum.agents.common.money import ZERO
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event, derived_id, market_id
 from quorum.schemas.book.book import Book

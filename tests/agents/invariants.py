@@ -7,12 +7,12 @@ from decimal import ROUND_UP, Context, Decimal, localcontext
 
 import msgspec
 
+from quorum.agents.common import records as f
+from quorum.agents.common.money import exact
+from quorum.agents.common.order import MAX_ATTEMPTS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.agents.risk.breakers.invariants import is_conserved
-from quorum.agents.rules import records as f
-from quorum.agents.rules.money import exact
-from quorum.agents.rules.order import MAX_ATTEMPTS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled

@@ -11,9 +11,9 @@ from decimal import Decimal
 
 import msgspec
 
+from quorum.agents.common import records as f
+from quorum.agents.common.money import exact
 from quorum.agents.desk import Desk
-from quorum.agents.rules import records as f
-from quorum.agents.rules.money import exact
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import CancelRequested, OrderRequested

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.agents.rules import seen
+from quorum.agents.common import seen
 from quorum.reports.measures.trades import Adjustment, Fill, Trading
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
-from quorum.agents.rules.seen import SeenEntries
+from quorum.agents.common.seen import SeenEntries
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of

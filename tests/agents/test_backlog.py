@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.rules.order import PROTECTIVE
+from quorum.agents.common.order import PROTECTIVE
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusFailed, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested

@@ -7,7 +7,14 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.rules.changes import Held, change_refusal, differences, misnamed, retirement_refusal, sharing_refusal
+from quorum.agents.common.changes import (
+    Held,
+    change_refusal,
+    differences,
+    misnamed,
+    retirement_refusal,
+    sharing_refusal,
+)
 from quorum.schemas.book.book import Book
 from tests.agents.builders import BTC, ETH, make_book
 from tests.streams.accounts import with_account

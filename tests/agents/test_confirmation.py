@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.rules.accuracy import Accuracy, weights_of
-from quorum.agents.rules.snapshot import NEVER, pack
+from quorum.agents.common.accuracy import Accuracy, weights_of
+from quorum.agents.common.snapshot import NEVER, pack
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import OutcomesState
 from quorum.agents.voting import consensus

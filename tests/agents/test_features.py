@@ -18,15 +18,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum.agents.common import records as f
+from quorum.agents.common.indicators import drawdown, rsi, volatility
+from quorum.agents.common.records import FROM_BARS, FROM_TRADES, Closed, Forming, Row, row_of
+from quorum.agents.common.snapshot import Moves, pack
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats
 from quorum.agents.market.agent import MAX_TEXTS
 from quorum.agents.market.agent import Market as MarketAgent
 from quorum.agents.market.ingestion import window_move_pct
-from quorum.agents.rules import records as f
-from quorum.agents.rules.indicators import drawdown, rsi, volatility
-from quorum.agents.rules.records import FROM_BARS, FROM_TRADES, Closed, Forming, Row, row_of
-from quorum.agents.rules.snapshot import Moves, pack
 from quorum.agents.state.view import View
 from quorum.agents.voting.questions import _price_part
 from quorum.schemas.base import NS_PER_S, Event

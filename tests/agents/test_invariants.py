@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from quorum.agents.rules.order import MAX_ATTEMPTS
+from quorum.agents.common.order import MAX_ATTEMPTS
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeRejected
 from quorum.schemas.events.operations import AlertRaised

@@ -12,9 +12,9 @@ import numpy as np
 import pytest
 
 from quorum import jit
+from quorum.agents.common.indicators import bucket_of
+from quorum.agents.common.kernels import Specialized, in_place, inlined, kernel
 from quorum.agents.frame import Floats, Frame, Ints
-from quorum.agents.rules.indicators import bucket_of
-from quorum.agents.rules.kernels import Specialized, in_place, inlined, kernel
 from quorum.schemas.errors import QuorumError
 
 STEP = 1.0

@@ -6,7 +6,7 @@ from typing import Literal
 
 import pytest
 
-from quorum.agents.rules.levels import levels_of
+from quorum.agents.common.levels import levels_of
 from quorum.schemas.events.verdicts import VerdictGiven
 from tests.agents.builders import BTC, make_input
 

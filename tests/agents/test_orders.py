@@ -8,10 +8,10 @@ from typing import get_args
 
 import pytest
 
+from quorum.agents.common.order import TRANSITIONS, Order, Status
+from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk
 from quorum.agents.orders.lifecycle import MAX_DONE
-from quorum.agents.rules.order import TRANSITIONS, Order, Status
-from quorum.agents.rules.snapshot import pack
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, RulesChanged

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.state.voting import OutcomesState
 from quorum.agents.voting.outcomes import MAX_HORIZON_NS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
@@ -189,7 +189,7 @@ def test_excursions_follow_their_instrument_but_not_across_a_gap(models: int, be
 
 
 def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.rules.scorecards.MAX_AT_ONCE", 1)
+    monkeypatch.setattr("quorum.agents.common.scorecards.MAX_AT_ONCE", 1)
     scene, request = asked_scene(models=2)
     week, cards = 7 * 1440, []
     for minute, model, price in (

@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeRejected

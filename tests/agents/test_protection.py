@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.rules.order import MAX_ATTEMPTS
+from quorum.agents.common.order import MAX_ATTEMPTS
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole
 from quorum.schemas.events.operations import AlertRaised
 from tests.agents.answers import accepted, approval, canceled, expired, filled, rejected

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.state.risk import Constraint
 from quorum.agents.strategy import gap
 from quorum.schemas.base import Event

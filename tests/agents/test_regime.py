@@ -6,7 +6,7 @@ from itertools import accumulate
 
 import pytest
 
-from quorum.agents.rules.regime import regime_of
+from quorum.agents.common.regime import regime_of
 from tests.agents.builders import make_book
 from tests.agents.scene import Scene
 

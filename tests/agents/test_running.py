@@ -10,7 +10,7 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.agents.rules import seen
+from quorum.agents.common import seen
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of

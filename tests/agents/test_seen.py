@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from quorum.agents.rules import seen
+from quorum.agents.common import seen
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import identity
 

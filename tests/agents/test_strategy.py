@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from quorum.agents.common import records as f
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.rules import records as f
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.strategy.gap import next_side
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
+from quorum.agents.common.records import BARS, EMA_FAST, EMA_SLOW
 from quorum.agents.desk import Desk
 from quorum.agents.risk.agent import Risk
-from quorum.agents.rules.records import BARS, EMA_FAST, EMA_SLOW
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested, OrderRole, Side

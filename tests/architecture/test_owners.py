@@ -12,9 +12,9 @@ import pytest
 
 from quorum import jit
 from quorum.agents import desk, pipeline
+from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk
 from quorum.agents.risk.breakers import faults, losses, rolling
-from quorum.agents.rules.snapshot import pack
 from quorum.agents.state.agent import Agent
 from quorum.agents.strategy import exits, gap, rule
 from quorum.agents.strategy.agent import Strategy

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 19_600,
+    "agents": 18_800,
     "api": 4_430,
     "benchmarks": 12_100,
     "cli": 8_800,

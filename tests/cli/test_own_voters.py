@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from quorum.agents.rules.changes import differences
+from quorum.agents.common.changes import differences
 from quorum.connectors.files.trust import is_trusted
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError

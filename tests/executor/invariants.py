@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 from decimal import Decimal
 
-from quorum.agents.rules.money import total
-from quorum.agents.rules.order import SIGN
+from quorum.agents.common.money import total
+from quorum.agents.common.order import SIGN
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped

@@ -8,7 +8,7 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.agents.rules.order import NOT_RESTING
+from quorum.agents.common.order import NOT_RESTING
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from tests.agents.builders import BTC
 from tests.executor.simulation import Session

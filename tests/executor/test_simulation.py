@@ -7,10 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import life, markets, protection, reports, trades
 from quorum.agents.executor.messages import ReadMarkets
-from quorum.agents.executor.wishes import Rank, Wish
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.executor.tasks import Rank, Task
 from tests.executor.simulation import Session
 from tests.executor.world import Topics
 from tests.tiers import sampled
@@ -26,7 +26,7 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "small lots are left alone": lambda p: p.setattr(protection, "_settle_small_lots", lambda *_: None),
     "the owner's trades are the book's": lambda p: p.setattr(trades, "_taken", lambda _, trade: trade.quantity),
     "the rules are read only once": lambda p: p.setattr(
-        markets, "wish", lambda _: Wish(Rank.POLL, ReadMarkets(), NEVER)
+        markets, "task", lambda _: Task(Rank.POLL, ReadMarkets(), NEVER)
     ),
     "nobody is fenced": lambda p: p.setattr(Topics, "is_fenced", False),
 }

@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient
 from msgspec import structs
 
 from benchmarks.fault_kinds import limit_snapshots
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.execution import OrderAccepted

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.agents.rules.money import exact
+from quorum.agents.common.money import exact
 from quorum.research.gap.chain import split_gap
 from quorum.schemas.base import market_id
 from quorum.schemas.events.control import BookPaused, BookResumed

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from quorum.agents.common.snapshot import Moves
 from quorum.agents.memory.agent import Memory
-from quorum.agents.rules.snapshot import Moves
 from quorum.agents.state.view import View
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.common import records as f
 from quorum.agents.desk import Desk
-from quorum.agents.rules import records as f
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
 from quorum.schemas.errors import ArchiveError

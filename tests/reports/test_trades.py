@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.agents.common.position import OpenTrade
 from quorum.agents.desk import Desk
-from quorum.agents.rules.position import OpenTrade
 from quorum.reports.measures.trades import iso
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results

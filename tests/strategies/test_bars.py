@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from quorum.agents.common import records as f
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.rules import records as f
 from quorum.agents.series import bars as b
 from quorum.schemas.base import NS_PER_S, Event
 from tests.agents.builders import BTC, ETH, T0, bar, make_book, quote, trade

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rules.changes import differences
+from quorum.agents.common.changes import differences
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of

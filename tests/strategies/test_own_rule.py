@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from quorum.agents.common.changes import Held, change_refusal, differences
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.rules.changes import Held, change_refusal, differences
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.strategy.rule import NOT_AMENDED
 from quorum.schemas.base import Event

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from quorum.agents.rules.money import floor_to_step, plain
+from quorum.agents.common.money import floor_to_step, plain
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import (

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRequested
 from quorum.streams.desk.progress import processed
 from quorum.streams.paper.account import PaperBook

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.common.changes import differences
 from quorum.agents.desk import Desk
-from quorum.agents.rules.changes import differences
 from quorum.cli.live.books import rule_effects
 from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_MIN, Event

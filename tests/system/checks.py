@@ -13,7 +13,7 @@ from typing import Any, cast
 
 from confluent_kafka import Message
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.running import RunningBook
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.records import segments_of

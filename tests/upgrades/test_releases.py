@@ -20,7 +20,7 @@ UNPUBLISHED = "0.1.0"
 """No later version reads its logs."""
 PLANTED = {
     "a field of the desk's state is renamed": (
-        "agents/rules/position.py",
+        "agents/common/position.py",
         "    cost: Decimal = ZERO\n",
         '    cost: Decimal = msgspec.field(default=ZERO, name="basis")\n',
         "is not the state that the journal leads to",

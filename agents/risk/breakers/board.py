@@ -7,9 +7,9 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from quorum.agents.common.records import DAY_START, HIGHEST
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
-from quorum.agents.rules.records import DAY_START, HIGHEST
-from quorum.agents.rules.snapshot import NEVER
 from quorum.agents.state.risk import Constraint, Effect
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 import msgspec
 
+from quorum.agents.common.money import ZERO
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import find, halt
 from quorum.agents.risk.breakers.invariants import broken_by, implausible, misadjusted
-from quorum.agents.rules.money import ZERO
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BacklogFound

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorum.agents.common.limits import is_later, is_whole
+from quorum.agents.common.records import SEEN_AT
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.losses import check_losses
 from quorum.agents.risk.breakers.rolling import check_rolling_loss
-from quorum.agents.rules.limits import is_later, is_whole
-from quorum.agents.rules.records import SEEN_AT
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled

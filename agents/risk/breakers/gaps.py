@@ -5,10 +5,10 @@ It asks for a clock tick at the earliest time at which a gap could be too long.
 
 from __future__ import annotations
 
+from quorum.agents.common.records import SEEN_AT
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach
-from quorum.agents.rules.records import SEEN_AT
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.lifecycle import BookChanged

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.rules.money import ZERO, add, magnitude, multiply, subtract
-from quorum.agents.rules.order import SIGN, Order
+from quorum.agents.common.money import ZERO, add, magnitude, multiply, subtract
+from quorum.agents.common.order import SIGN, Order
 from quorum.agents.state.portfolio import PortfolioState
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import EXTERNAL, OrderFilled, PositionAdjusted, forced_by

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorum.agents.common.limits import fall_pct
+from quorum.agents.common.money import ZERO, subtract
+from quorum.agents.common.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, HIGHEST, RETURN
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import settle, trip
-from quorum.agents.rules.limits import fall_pct
-from quorum.agents.rules.money import ZERO, subtract
-from quorum.agents.rules.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, HIGHEST, RETURN
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

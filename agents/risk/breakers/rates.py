@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach
-from quorum.agents.rules.order import NOT_RESTING, SIGN, Order
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.decisions import Breaker, ConsensusFailed, ConsensusReached

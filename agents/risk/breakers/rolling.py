@@ -9,6 +9,8 @@ from collections.abc import Iterable
 
 import numpy as np
 
+from quorum.agents.common.limits import fall_pct
+from quorum.agents.common.money import subtract
 from quorum.agents.frame import Frame
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach, find
@@ -23,8 +25,6 @@ from quorum.agents.risk.breakers.windows import (
     extremes,
     measure,
 )
-from quorum.agents.rules.limits import fall_pct
-from quorum.agents.rules.money import subtract
 from quorum.agents.state.risk import Constraint
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorum.agents.common.order import SIGN
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach
-from quorum.agents.rules.order import SIGN
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 

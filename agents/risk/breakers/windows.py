@@ -12,10 +12,10 @@ from typing import NamedTuple
 import numpy as np
 from numpy import full
 
+from quorum.agents.common.kernels import inlined, kernel
+from quorum.agents.common.limits import equity_with, fall_pct, is_later, is_whole
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
-from quorum.agents.rules.kernels import inlined, kernel
-from quorum.agents.rules.limits import equity_with, fall_pct, is_later, is_whole
-from quorum.agents.rules.snapshot import NEVER
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import Breaker

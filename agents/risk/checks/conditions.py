@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.rules.margin import Holding, cushion, price_after
-from quorum.agents.rules.money import ZERO, divide, figure, multiply, subtract
-from quorum.agents.rules.records import DAY_START, HIGHEST
+from quorum.agents.common.margin import Holding, cushion, price_after
+from quorum.agents.common.money import ZERO, divide, figure, multiply, subtract
+from quorum.agents.common.records import DAY_START, HIGHEST
 from quorum.agents.state.entry import Entry, Reading
 from quorum.agents.state.risk import Effect
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S

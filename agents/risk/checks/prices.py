@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.rules.money import ZERO, add, divide, exact, figure, magnitude, moved_by_bps, multiply, subtract
-from quorum.agents.rules.sizing import Sizing, entry_price, level_on_tick, passed_level
+from quorum.agents.common.money import ZERO, add, divide, exact, figure, magnitude, moved_by_bps, multiply, subtract
+from quorum.agents.common.sizing import Sizing, entry_price, level_on_tick, passed_level
 from quorum.agents.state.entry import Entry, Reading
 from quorum.agents.state.market import Quote
 from quorum.schemas.base import NS_PER_S, venue_of

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Iterator
 from decimal import Decimal
 
-from quorum.agents.rules.margin import available, largest_entry
-from quorum.agents.rules.money import (
+from quorum.agents.common.margin import available, largest_entry
+from quorum.agents.common.money import (
     COST_STEP,
     ZERO,
     add,
@@ -24,7 +24,7 @@ from quorum.agents.rules.money import (
     to_step,
     total,
 )
-from quorum.agents.rules.sizing import Bound
+from quorum.agents.common.sizing import Bound
 from quorum.agents.state.entry import Entry
 from quorum.agents.state.view import View
 from quorum.schemas.book.book import Instrument

@@ -7,10 +7,10 @@ from decimal import Decimal
 
 from msgspec.structs import asdict, replace
 
+from quorum.agents.common.money import ZERO, add, divide, figure, multiply, plain, to_cent
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.sizing import SIDE_OF, Bound, Denial, Sizing, cut_to_limits, level_on_tick
 from quorum.agents.risk.checks.prices import collar_price
-from quorum.agents.rules.money import ZERO, add, divide, figure, multiply, plain, to_cent
-from quorum.agents.rules.order import SIGN
-from quorum.agents.rules.sizing import SIDE_OF, Bound, Denial, Sizing, cut_to_limits, level_on_tick
 from quorum.agents.state.entry import Entry, Reduces, Rejects
 from quorum.agents.state.view import View
 from quorum.schemas.events.decisions import Checked, TradeProposed

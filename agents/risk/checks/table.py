@@ -1,7 +1,7 @@
 """Every pre-trade check, in the order in which it is applied. Exits are never checked. docs/risk.md explains each.
 
 A row is off, and costs nothing, if its setting under `risk` or `breakers` is empty or if `only` is false for the book.
-`rules.sizing.RECONSIDERED` says when the strategy tries again, for these rejections and all others.
+`common.sizing.RECONSIDERED` says when the strategy tries again, for these rejections and all others.
 """
 
 from __future__ import annotations

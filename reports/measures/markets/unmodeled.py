@@ -13,8 +13,8 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum import formats
+from quorum.agents.common.calendar import Calendar, calendars, weekday_of
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.calendar import Calendar, calendars, weekday_of
 from quorum.reports.measures.markets.holdings import Holdings
 from quorum.reports.measures.standstill import TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S

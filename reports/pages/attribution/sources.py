@@ -12,8 +12,8 @@ from math import ceil, floor
 
 import numpy as np
 
+from quorum.agents.common.money import ZERO, exact, total
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.money import ZERO, exact, total
 from quorum.reports.measures.trades import RoundTrip
 from quorum.reports.pages.results import Results
 from quorum.schemas.events.execution import OrderFilled

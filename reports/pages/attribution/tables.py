@@ -8,7 +8,7 @@ from decimal import Decimal, localcontext
 
 import msgspec
 
-from quorum.agents.rules.money import CENT, CONTEXT, exact, total
+from quorum.agents.common.money import CENT, CONTEXT, exact, total
 from quorum.reports.cents import in_cents
 from quorum.reports.measures.trades import RoundTrip
 from quorum.reports.pages.attribution.groups import NO_VOTE, NOT_LOGGED, Grouping, groupings, rank

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from quorum.agents.common.accuracy import BINS
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rules.accuracy import BINS
 from quorum.reports.measures.intervals import effective_size, wilson
 from quorum.research.bootstrap import SAMPLES, stationary_indices
 from quorum.research.learning.card import Metric

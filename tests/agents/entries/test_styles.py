@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.running import continued, held_by
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rules.margin import Holding, liquidation_price
+from quorum.agents.common.margin import Holding, liquidation_price
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rules.sizing import RECONSIDERED, When
+from quorum.agents.common.sizing import RECONSIDERED, When
 from quorum.reports.explain.misses import NEEDS, Miss
 from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline.reading import add_events

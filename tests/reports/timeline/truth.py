@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from quorum.agents.common.limits import fall_pct
+from quorum.agents.common.records import DAY_START, HIGHEST
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.risk.breakers.board import ACTION_OF
-from quorum.agents.rules.limits import fall_pct
-from quorum.agents.rules.records import DAY_START, HIGHEST
-from quorum.agents.rules.snapshot import NEVER
 from quorum.reports.state import BookState
 
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorum.agents.common.kernels import inlined
 from quorum.agents.frame import Floats
-from quorum.agents.rules.kernels import inlined
 
 FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 0.5, 1.0, 2.0, 3.0
 """Source of an instrument's bars, worst first; 0 until there is one."""

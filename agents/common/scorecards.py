@@ -7,7 +7,7 @@ from typing import get_args
 
 import msgspec
 
-from quorum.agents.rules.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored, Timeframe
 from quorum.schemas.fields import Regime

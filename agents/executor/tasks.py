@@ -1,4 +1,4 @@
-"""What the executor would like to do next. Wishes are derived anew for each command, and only one is carried out."""
+"""What the executor could do next. Tasks are derived anew for each command, and only one is carried out."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Draft(NamedTuple):
     time_in_force: Literal["gtc", "ioc", "post_only"] = "gtc"
 
 
-class Wish(NamedTuple):
+class Task(NamedTuple):
     """Drafts to place, a placement to cancel, or a read. Within a rank, the one that is due first wins."""
 
     rank: Rank

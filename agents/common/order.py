@@ -7,8 +7,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.rules.money import ZERO, add, subtract
-from quorum.agents.rules.sizing import distance_on_tick, level_on_tick
+from quorum.agents.common.money import ZERO, add, subtract
+from quorum.agents.common.sizing import distance_on_tick, level_on_tick
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import (
     PARTIAL_EXITS,

@@ -10,7 +10,7 @@ from typing import Literal, cast
 
 import msgspec
 
-from quorum.agents.rules.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
+from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound

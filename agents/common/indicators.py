@@ -12,9 +12,8 @@ from __future__ import annotations
 
 from math import sqrt
 
-from quorum.agents.frame import BAR, TRADE, Floats
-from quorum.agents.rules.kernels import inlined, kernel
-from quorum.agents.rules.records import (
+from quorum.agents.common.kernels import inlined, kernel
+from quorum.agents.common.records import (
     FROM_BARS,
     FROM_QUOTES,
     FROM_SHORTER_BARS,
@@ -27,6 +26,7 @@ from quorum.agents.rules.records import (
     settings_of,
     store_row,
 )
+from quorum.agents.frame import BAR, TRADE, Floats
 
 ANCHOR_BARS = 30
 """Window, in bars, of the price move that texts are checked against. The anchor is 30 to 60 bars old."""

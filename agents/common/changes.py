@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.rules.money import CENT, ZERO, floor_to_step, magnitude, plain, remainder, subtract
+from quorum.agents.common.money import CENT, ZERO, floor_to_step, magnitude, plain, remainder, subtract
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.code import with_code_as
 

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.rules.money import COST_STEP, ZERO, add, divide, magnitude, multiply, negative, quantize, subtract
+from quorum.agents.common.money import COST_STEP, ZERO, add, divide, magnitude, multiply, negative, quantize, subtract
 from quorum.schemas.events.accounting import PositionChanged
 
 

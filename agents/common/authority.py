@@ -5,7 +5,7 @@ The log keeps each signature as proof of who gave the command.
 
 from __future__ import annotations
 
-from quorum.agents.rules.snapshot import State
+from quorum.agents.common.snapshot import State
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Command, TradeConfirmed, TradeDeclined

@@ -1,0 +1,1 @@
+"""Records, tables and arithmetic that the agents share."""

@@ -1,1 +1,0 @@
-"""Rules, tables and arithmetic that the agents share."""

@@ -14,6 +14,7 @@ from typing import Any
 
 from benchmarks.realdata import REAL_DATA
 from benchmarks.styles import NAME, bars, ticks
+from quorum.agents.risk.decisions import on_trade_proposed
 from quorum.schemas.codec import encode
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from tests.agents.answers import proposal
@@ -38,8 +39,8 @@ def cost(name: str, **risk: Any) -> None:  # noqa: ANN401
     """Print the time from a proposal to its approval, and the approval's size."""
     agent = risk_of(risk_scene(100.0, BTC, **risk))
     event = proposal(1, "long", 100.0, stop_distance=1.0, target_distance=2.0)
-    seconds = min(repeat(lambda: agent.on_trade_proposed(event), timer=process_time, number=500, repeat=15)) / 500
-    [approval] = all_of(TradeApproved, agent.on_trade_proposed(event))
+    seconds = min(repeat(lambda: on_trade_proposed(agent, event), timer=process_time, number=500, repeat=15)) / 500
+    [approval] = all_of(TradeApproved, on_trade_proposed(agent, event))
     print(f"{name:28}{seconds * 1e6:5.0f} µs {len(encode(approval)):6} bytes")
 
 

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.portfolio import Accounts
 from quorum.agents.scan.marks import MarkedSpan
+from quorum.agents.state.portfolio import Accounts
 from quorum.reports.measures.marks import Priced, marked_equity, marks_of
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from tests.agents.builders import make_book

@@ -12,10 +12,9 @@ from tests.agents.builders import make_book
 
 
 def kinds_below(kind: type[Event]) -> dict[str, type[Event]]:
-    """Return an event type and all that derive from it, by name."""
-    return {kind.__name__: kind} | {
-        name: sub for each in kind.__subclasses__() for name, sub in kinds_below(each).items()
-    }
+    """Return an event type and all of the product's that derive from it, by name. Other tests define their own."""
+    below = [each for each in kind.__subclasses__() if each.__module__.startswith("quorum.")]
+    return {kind.__name__: kind} | {name: sub for each in below for name, sub in kinds_below(each).items()}
 
 
 def test_the_described_flow_names_the_owners_in_the_desks_order() -> None:

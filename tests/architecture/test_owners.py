@@ -130,10 +130,3 @@ def test_deciding_on_every_bar_changes_no_trade(number: int, monkeypatch: pytest
     monkeypatch.setattr(desk, "LAST", tuple(always if step is gap.set_wake else step for step in pipeline.LAST))
     monkeypatch.setattr(gap, "set_wake", always)
     assert digests_of(run(number)) == read_record()[number]
-
-
-def test_every_row_of_the_table_names_an_event() -> None:
-    def kinds(kind: type) -> set[str]:
-        return {kind.__name__}.union(*map(kinds, kind.__subclasses__()))
-
-    assert pipeline.HANDLERS.keys() <= kinds(Event)

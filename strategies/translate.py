@@ -190,7 +190,7 @@ _number = numba.njit(**OPTIONS)(lambda value: float(value * 1.0))  # numba's `fl
 
 
 def _answer(value: object, last: float) -> Wanted:
-    """Return a rule's answer with the index of its reason, or NO_TERMS, in place of `spent`. Only compiled."""
+    """Return a rule's answer with the index of its reason, or NO_TERMS, in place of `locked`. Only compiled."""
     raise NotImplementedError
 
 

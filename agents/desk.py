@@ -313,7 +313,7 @@ class Desk:
         return self._finish(event, emitted)
 
     def _keep_ids_apart(self, k: int, event: Event) -> None:
-        """Give the answers to a repeated bar ids that no answer to the first one can have."""
+        """Offset the derived ids of a repeated bar, so that they differ from those of its first delivery."""
         if type(event) is BarClosed and self.market.is_repeated(k, event):
             for agent in self.agents.values():
                 agent.answered[event.id] = event.seq * MAX_ANSWERS

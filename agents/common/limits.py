@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.common.kernels import in_place, inlined
+from quorum.agents.common.kernels import inlined
 from quorum.agents.common.records import DAILY_LOSS, DRAWDOWN, Limits
 from quorum.agents.frame import Floats, Ints
 
@@ -64,9 +64,3 @@ def losses(equity: float, peak: float, day_start: float, limits: Limits, until: 
 def is_limited(limits: Limits) -> bool:
     """Return whether any limit is set. Without one, the highest equity is not maintained."""
     return limits.drawdown < inf or limits.daily_loss < inf or limits.move < inf
-
-
-@in_place
-def equity_of(prices: Floats, exposures: Floats, cash: float) -> float:
-    """Return the book's equity."""
-    return equity_with(0, prices[0], prices, exposures, cash)

@@ -52,7 +52,7 @@ class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
         if event.reason == "funding" and not self.side:  # its trade has been counted
             return None
         pnl = subtract(add(self.pnl, event.realised_pnl), event.fee)
-        side = (event.quantity > ZERO) - (event.quantity < ZERO)
+        side = sign(event.quantity)
         has_ended = self.side not in (side, 0)
         self.side, self.pnl = side, ZERO if has_ended else pnl
         return pnl if has_ended else None

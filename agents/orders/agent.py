@@ -7,6 +7,7 @@ from decimal import Decimal
 
 from quorum.agents.common.money import ZERO, add, plain
 from quorum.agents.common.order import MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, Levels, Order
+from quorum.agents.common.position import sign
 from quorum.agents.common.snapshot import NEVER, Moves
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.orders import OrdersState, Schedule
@@ -161,7 +162,7 @@ class Orders(Agent[OrdersState]):
 
     def _expected_side(self, index: int, held: Decimal) -> int:
         """Return the side of the last entry under way, or else that of the position unless an exit closes it."""
-        entered, kept = 0, (held > ZERO) - (held < ZERO)
+        entered, kept = 0, sign(held)
         for order in self.state.under_way(index):
             if order.role == "entry" and not order.canceling:
                 entered = SIGN[order.side]

@@ -66,7 +66,7 @@ def close_gap(strategy: Strategy, k: int, cause: Event, reason: str = "") -> tup
 
 
 def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
-    """Tell the scan at which bar each instrument that has changed needs the next decision."""
+    """Set the next bar at which the scan must stop, for each instrument that has changed."""
     view, wake = strategy.view, strategy.wake
     for k in view.changed:
         held, side, from_bar = next_side(strategy, k, view.orders.sides[k])
@@ -98,7 +98,7 @@ def _in_words(constraint: Constraint) -> str:
 
 
 def on_bar(strategy: Strategy, k: int, event: Event) -> tuple[Event, ...]:
-    """Decide on a closed bar that the scan was told to stop at."""
+    """Return the proposal, if any, for a closed bar at which the scan has stopped."""
     if _has_turned(strategy, k):
         strategy.lock(k, 0)
     return close_gap(strategy, k, event)

@@ -88,7 +88,7 @@ def _entry_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
 
 
 def on_trade_withdrawn(strategy: Strategy, event: TradeWithdrawn) -> Iterable[Event]:
-    """Say so if there is nothing to withdraw. Risk ends a wait for confirmation, and the orders agent cancels."""
+    """Emit a refusal if there is nothing to withdraw. Otherwise risk and the orders agent withdraw the trade."""
     view = strategy.view
     names = [name for name, trade in strategy.state.manual.items() if trade.request == event.request]
     orders = (order for name in names for order in view.orders.under_way(strategy.index_of[name]))

@@ -155,7 +155,7 @@ def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
 
 
 def settle(risk: Risk) -> None:
-    """Tell the clock and the scan which breakers are open, and until when."""
+    """Recompute `due`, `open_until` and `day_at` from the open breakers, for the clock and the scan."""
     state, book = risk.state.breakers, risk.book
     state.due = min((each.until for each in risk.state.set_by("breaker")), default=NEVER)
     daily = find(risk, "daily_loss")

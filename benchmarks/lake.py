@@ -213,7 +213,7 @@ def replay(lake: str, folder: Path) -> str:
     path, out = folder / "book.yaml", folder / "run"
     path.write_text(yaml.safe_dump(BOOK), encoding="utf-8")
     command = [sys.executable, "-m", "quorum.cli", "replay", str(path), "--archive", lake, "--out", str(out)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - our own program
+    done = subprocess.run([*command, "--force"], capture_output=True, text=True, check=False)  # noqa: S603 - our own program
     if done.returncode:
         raise SystemExit(f"the replay of {lake} failed: {done.stderr[-2000:]}")
     return str(msgspec.json.decode((out / "summary.json").read_bytes())["log_sha256"])

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 
 import msgspec
 
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import Place
 from quorum.storage.log import LogMode, log_sha256_of
 from quorum.storage.replayed import Replayed
+from quorum.storage.rundir import BOOK, SUMMARY, RunDir
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,6 +42,17 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             verdicts="" if self.verdicts is None else str(self.verdicts),
             verdicts_sha256="" if self.verdicts is None else log_sha256_of(Path(self.verdicts)),
             cassette="" if self.cassette is None else str(self.cassette),
+        )
+
+    def check_replaceable(self, book: Book) -> None:
+        """Raise ArchiveError if `out` holds a completed run of another book, other settings or other inputs."""
+        if not ((self.out / BOOK).is_file() and (self.out / SUMMARY).is_file()):
+            return
+        with suppress(ArchiveError):  # a run that cannot be read is a different one
+            if RunDir(self.out).book() == book and Replayed.read(self.out) in (None, self.replayed()):
+                return
+        raise ArchiveError(
+            f"{self.out}: contains a run with other settings or data; choose another --out, or replace it with --force"
         )
 
 

@@ -59,7 +59,7 @@ def demo(
             raise QuorumError(f"the demo cannot be generated: {error}") from None
         text = _book_yaml(book, mode, bar_min)
         rows = write_archive(out / "archive", scenario)
-        write_book(book, text, force=True)
+        write_book({book: text}, force=True)
         sys.stdout.write(f"{out / 'archive'}: {rows:,} synthetic bars and texts of {days} days (seed {seed})\n")
         if run_replay(load_book(book), Settings(archive=out / "archive", out=out / "run")):
             raise typer.Exit(INTERRUPTED)

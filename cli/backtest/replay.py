@@ -19,7 +19,9 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
 
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine")
-_OUT = typer.Option(help="Folder for the run. Default: runs/BOOK, plus what --set changes; none for a RUN.")
+_OUT = typer.Option(
+    help="Folder for the run. Default: runs/BOOK, plus what --set changes, which each replay replaces; none for a RUN."
+)
 _LOG = typer.Option(
     help="decisions: omit questions and answers; none: no log, no report. Only full logs can be audited."
 )
@@ -40,6 +42,7 @@ def replay(
     end: End = None,
     speed: Annotated[str, typer.Option(help="max, or a multiple of real time: 1x, 1000x.")] = "max",
     out: Annotated[Path | None, _OUT] = None,
+    force: Annotated[bool, typer.Option("--force", help="Replace a different run in the folder of --out.")] = False,
     verdicts: Verdicts = None,
     cassette: Cassette = None,
     report: Annotated[bool, typer.Option(help="Write report.html.")] = True,
@@ -66,7 +69,7 @@ def replay(
         from quorum.cli.backtest.whatif import what_if
 
         refuse_options(ctx, "a run, which is repeated as it was made", *_OF_A_BOOK)
-        what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json)
+        what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json, force=force)
         return
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     from quorum.collector import gc_paused
@@ -90,6 +93,8 @@ def replay(
             log=log,
         )
     _check_engine(engine, settings)
+    if out and not force:
+        settings.check_replaceable(read)
     if {"local": run_replay, "kafka": _rehearse, "journal": _replay_session}[engine](read, settings, as_json):
         raise typer.Exit(INTERRUPTED)
 

@@ -67,7 +67,10 @@ def _table(summary: Summary) -> Table:
     table.add_column("buy and hold", justify="right")
     for name, label in SHOWN:
         table.add_row(label, _number(summary.metrics.get(name)), _number(summary.buy_and_hold.get(name)))
-    table.add_row("mean exposure %", _number(summary.metrics.get("gross_exposure_pct")), _number(FULLY_INVESTED_PCT))
+    exposure = (
+        "mean exposure % before it was idle" if summary.stopped and summary.stopped.idle_days else "mean exposure %"
+    )
+    table.add_row(exposure, _number(summary.metrics.get("gross_exposure_pct")), _number(FULLY_INVESTED_PCT))
     for name in ("trades", "win_rate_pct", "profit_factor", "fees_paid"):
         table.add_row(name.replace("_pct", " %").replace("_", " "), _number(summary.metrics.get(name)), "")
     return table

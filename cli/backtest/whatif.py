@@ -36,12 +36,16 @@ def what_if(
     archive: str | None,
     out: Path | None,
     as_json: bool,
+    *,
+    force: bool,
 ) -> None:
     """Repeat a run with a change, and print it beside the original. The new run is kept only if `out` is given."""
     original = Finished.read(run)
     book = _book(original.book, settings, without, added, rule)
     with gc_paused(), TemporaryDirectory(prefix="quorum-what-if-") as scratch:
         inputs = same_inputs(original, out or Path(scratch), place_of(archive) if archive else None)
+        if not force:
+            inputs.check_replaceable(book)
         if run_with_progress(Run(book, replace(inputs, report=out is not None))).interrupted:
             raise typer.Exit(INTERRUPTED)
         compared, answers = compare_runs(run, inputs.out).page(), answers_of(Finished.read(inputs.out))

@@ -33,7 +33,8 @@ def new(
     """Write a short starter book, and book.schema.json for your editor.
 
     Price and quantity steps, bar length, time limits and voters are fitted to the archive. Without texts in the
-    archive, or without an archive, only the price-based voter is asked. No voter needs a network.
+    archive, or without an archive, only the price-based voter is asked. No voter needs a network. Spot is not shorted.
+    Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
@@ -44,7 +45,7 @@ def new(
     from quorum.connectors.files.strictyaml import parse_yaml
     from quorum.storage.book.files import build_book
     from quorum.storage.book.fitting import fitted_to
-    from quorum.storage.book.starter import book_yaml, write_book
+    from quorum.storage.book.starter import book_yaml, shortened, write_book
 
     if book.suffix == ".py":
         from quorum.cli.book.strategy import write_strategy
@@ -56,10 +57,15 @@ def new(
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
     fitted = fitted_to(archive, instrument or [])
     text = book_yaml(name, fitted, mode, _seen_from(book, archive), file=book.name, rule=rule, full=full)
-    if rule:
-        build_book(parse_yaml(text), book)
-    write_book(book, text, force=force)
-    sys.stdout.write(f"{book}\n")
+    instruments = build_book(parse_yaml(text), book).instruments if rule else ()
+    files = {book: text} if full else shortened(book, text)
+    write_book(files, force=force)
+    sys.stdout.writelines(f"{path}\n" for path in files)
+    if not all(each.shortable for each in instruments):
+        sys.stderr.write(
+            "quorum: spot is not shorted, because a replay charges nothing for borrowing: if the rule wants a short"
+            f" position, the book stays flat. To allow shorts, set `shortable: true` in {list(files)[-1]}.\n"
+        )
 
 
 def _seen_from(book: Path, archive: str) -> str:

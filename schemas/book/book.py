@@ -258,7 +258,7 @@ class Book(Section, frozen=True, kw_only=True):
     name: Annotated[str, Meta(pattern=f"^{BOOK_NAME.pattern}$")]
     """Name of the book: lower-case letters, digits and hyphens."""
     instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=64)]
-    """The instruments to trade."""
+    """The instruments to trade. A book's file may instead name a YAML file that lists them, relative to itself."""
     archive: str = ""
     """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
     currency: str = "USD"

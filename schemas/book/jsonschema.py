@@ -39,6 +39,7 @@ _SCALARS: dict[type[inspect.Type], Schema] = {
 _DECIMALS_AS_NUMBERS = msgspec.json.Encoder(decimal_format="number")
 _BY_BREAKER: Schema = {"propertyNames": {"enum": list(BREAKERS)}}
 _REFINED: dict[str, Schema] = {
+    "instruments": {"type": ["array", "string"]},
     "strategy.with.*": {"type": ["number", "boolean"]},
     "breakers.actions": _BY_BREAKER,
     "breakers.resets": _BY_BREAKER,

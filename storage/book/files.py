@@ -62,21 +62,40 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[st
     if path.suffix == ".py":
         raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
     try:
-        data = read_yaml(path)
+        data = _read(path)
     except FileNotFoundError:
         other = path.with_suffix(".yaml")
         advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
         raise BookError(f"{path}: no such file; {advice}") from None
-    except OSError as error:
-        raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
-    except UnfitFileError as error:
-        raise BookError(f"{path}: {error}") from None
     if data is None:
         raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
     if not isinstance(data, dict):
         raise BookError(f"{path}: contains no book settings; `quorum new BOOK.yaml` creates a book")
-    data = data if _is_stored(path) else overridden(data, path)
+    if not _is_stored(path):
+        data = overridden(data, path)
+        if isinstance(data.get("instruments"), str):
+            data["instruments"] = _instruments_in(path.parent / data["instruments"], path)
     return with_values(data, assignments(overrides)) if overrides else data
+
+
+def _read(path: Path) -> object:
+    """Return the contents of a YAML file. Raises FileNotFoundError, or BookError if it cannot be read."""
+    try:
+        return read_yaml(path)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
+    except UnfitFileError as error:
+        raise BookError(f"{path}: {error}") from None
+
+
+def _instruments_in(file: Path, book: Path) -> list[object]:
+    """Return the list in the file that a book names as its `instruments`."""
+    listed = _read(file) if file.is_file() else None
+    if not isinstance(listed, list):
+        raise BookError(f"{book}: instruments must be a list, or name a YAML file with one, which {file} is not")
+    return listed
 
 
 def _is_stored(path: Path) -> bool:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from pathlib import Path
+from textwrap import dedent
 from typing import Any
 
 import msgspec
@@ -23,7 +25,10 @@ from quorum.storage.book.fitting import Fitted, Traded
 
 SCHEMA_FILE = "book.schema.json"
 """Written beside the book, so that editors find it offline and wherever the folder is moved."""
+MAX_LINES = 30
+"""Longest starter book. Instruments that would make it longer are listed in a file of their own."""
 COMMENT_COLUMN = 32
+ABOUT_INSTRUMENTS = "with the steps of quantity and price; `shortable: false` drops all shorts"
 MODES = {
     "consensus": "enter when vote and rule agree, exit when the vote turns",
     "override": "like consensus, but a very confident vote acts at once",
@@ -54,7 +59,7 @@ def book_yaml(
 ) -> str:
     """Return the YAML of a book. Raises BookError if the arguments make no valid book; `rule` is not checked.
 
-    With a rule and without a mode, the rule trades alone.
+    With a rule and without a mode, the rule trades alone. All instruments are listed; see `shortened`.
     """
     if mode and mode not in MODES:
         raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")
@@ -75,17 +80,33 @@ def book_yaml(
     return f"# yaml-language-server: $schema={schema}\n# {about}{more}\n{text}"
 
 
-def write_book(path: Path, text: str, *, force: bool) -> None:
-    """Write a book and its JSON Schema. Raises BookError if it exists and `force` is off, or cannot be written."""
-    if path.exists() and not force:
-        raise BookError(f"{path}: already exists; choose another name, or overwrite it with --force")
+def shortened(path: Path, text: str) -> dict[Path, str]:
+    """Return the files of a starter book by path: the book, and its instruments if it is too long with them."""
+    if text.count("\n") <= MAX_LINES:
+        return {path: text}
+    listed = path.with_suffix(".instruments.yaml")
+    before, instruments, after = re.split(r"(?m)^instruments:.*\n((?:  - .*\n)+)", text)
+    reference = _text((f"instruments: {_flow(listed.name)}", "the file that lists them"))
+    about = f"# The instruments of {path.name}, {ABOUT_INSTRUMENTS}.\n"
+    return {path: before + reference + after, listed: about + dedent(instruments)}
+
+
+def write_book(files: Mapping[Path, str], *, force: bool) -> None:
+    """Write the files of a book, and the JSON Schema beside them.
+
+    Raises BookError if one exists and `force` is off, or cannot be written.
+    """
+    for path in files:
+        if path.exists() and not force:
+            raise BookError(f"{path}: already exists; choose another name, or overwrite it with --force")
+    book = next(iter(files))
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        for file, content in ((path.with_name(SCHEMA_FILE), json_text(book_schema(setting_docs()))), (path, text)):
-            with atomic_write(file) as part:
-                part.write_text(content, encoding="utf-8")
+        book.parent.mkdir(parents=True, exist_ok=True)
+        for path, text in {book.with_name(SCHEMA_FILE): json_text(book_schema(setting_docs())), **files}.items():
+            with atomic_write(path) as part:
+                part.write_text(text, encoding="utf-8")
     except OSError as error:
-        raise BookError(f"{path}: cannot be written: {error.strerror}") from None
+        raise BookError(f"{book}: cannot be written: {error.strerror}") from None
 
 
 def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:
@@ -95,8 +116,9 @@ def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:
     yield f"archive: {_flow(archive)}", "market data and texts, relative to this file"
     yield f"currency: {_flow(fitted.currency)}", ""
     yield "cash: 100000", ""
-    yield f"periods_per_year: {fitted.periods_per_year}", "trading days, for annualized metrics"
-    yield "instruments:", "with the steps of quantity and price"
+    if fitted.periods_per_year != Fitted(()).periods_per_year:
+        yield f"periods_per_year: {fitted.periods_per_year}", "trading days, for annualized metrics"
+    yield "instruments:", ABOUT_INSTRUMENTS
     yield from ((f"  - {_flow(_instrument(each))}", "") for each in fitted.instruments)
     yield f"features: {{bar_s: {fitted.bar_s}, ema_fast: {fast}, ema_slow: {slow}}}", "bar in seconds, averages in bars"
     checked = {"crash_move_pct": fitted.crash_move_pct} if fitted.crash_move_pct else {}

@@ -57,6 +57,6 @@ def write_book(folder: Path, ids: Sequence[str], wants: str = "LONG", parameters
 
 def summary_of(book: Path, *options: str | Path) -> dict[str, Any]:
     """Replay a book, and return its summary."""
-    result = quorum("replay", book, "--out", book.parent / "run", "--no-report", *options)
+    result = quorum("replay", book, "--out", book.parent / "run", "--force", "--no-report", *options)
     assert result.code == 0, result
     return dict(json.loads((book.parent / "run" / "summary.json").read_text()))

@@ -123,7 +123,7 @@ def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
     path = Path("deep") / "My first Book!.yaml"
     result = run(path)
     assert result.exit_code == 0
-    assert result.stdout.strip() == str(path)
+    assert result.stdout.splitlines()[0] == str(path)
     book = load_book(path)
     assert (book.name, book.strategy.mode, book.archive) == ("my-first-book", "consensus", "../archive")
     assert [(each.id, str(each.tick_size), str(each.lot_size)) for each in book.instruments] == [
@@ -188,6 +188,40 @@ def test_the_starter_has_at_most_30_lines_and_the_full_book_is_the_same(mode: st
     assert msgspec.json.encode(first) == msgspec.json.encode(second)
     for text in (short, full):
         VALIDATOR.validate(parse_yaml(text))
+
+
+@pytest.mark.parametrize("count", [1, 2, 12])
+@pytest.mark.parametrize("options", [(), ("--rule", "ema_trend"), ("--rule", "ema_trend", "--mode", "advisory")])
+def test_the_starter_has_at_most_30_lines_for_any_archive(count: int, options: tuple[str, ...], tmp_path: Path) -> None:
+    names = [f"S{n:02}/USD@x" for n in range(count)]
+    folder = archive(tmp_path / "a", bars=[row for name in names for row in moving(9, name, 1440)], tweets=[tweet("a")])
+    short, full = tmp_path / "short" / "b.yaml", tmp_path / "full" / "b.yaml"
+    written = quorum("new", short, "--archive", folder, *options).out.splitlines()
+    assert quorum("new", full, "--archive", folder, *options, "--full").code == 0
+    assert len(short.read_text().splitlines()) <= 30
+    assert (
+        max(len(line) for path in written for line in Path(path).read_text().splitlines() if str(folder) not in line)
+        < 140
+    )
+    assert len(written) == (2 if count == 12 else 1)
+    assert [each.id for each in load_book(short).instruments] == names
+    assert load_book(short) == load_book(full)
+    assert load_book(short, ["instruments.0.shortable=true"]).instruments[0].shortable
+    VALIDATOR.validate(parse_yaml(short.read_text()))
+
+
+@pytest.mark.parametrize("listed", [None, "", "id: A@x", "[{"])
+def test_rejects_an_instruments_file_without_a_list(listed: str | None, tmp_path: Path) -> None:
+    (tmp_path / "b.yaml").write_text("{name: b, instruments: listed.yaml}")
+    if listed is not None:
+        (tmp_path / "listed.yaml").write_text(listed)
+    assert "listed.yaml" in command_refusal("replay", tmp_path / "b.yaml")
+
+
+@pytest.mark.parametrize(("instrument", "is_spot"), [("BTC/USDT@x", True), ("BTC/USDT:USDT@x", False)])
+def test_a_book_for_a_rule_says_if_it_drops_shorts(instrument: str, is_spot: bool, tmp_path: Path) -> None:
+    result = quorum("new", tmp_path / "b.yaml", "--archive", "", "--instrument", instrument, "--rule", "ema_trend")
+    assert (result.code, "shortable: true" in result.err) == (0, is_spot)
 
 
 def test_the_full_book_has_every_setting_with_a_comment(tmp_path: Path) -> None:

@@ -32,7 +32,7 @@ open("ran", "w").close()
 def vote(question):
     return {BUY} | dict(confidence=random.random())
 """
-REPLAY = ("replay", "book.yaml", "--cassette", "c", "--out", "run", "--no-report")
+REPLAY = ("replay", "book.yaml", "--cassette", "c", "--out", "run", "--force", "--no-report")
 TEST = ("models", "test", "book.yaml", "--within", str(PATIENCE_S))
 
 

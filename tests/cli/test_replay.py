@@ -98,7 +98,7 @@ def test_from_and_to_bound_the_replay_and_add_a_warm_up_caveat(tmp_path: Path) -
     cold = "The averages start at 2024-01-02 00:0"
     assert [each.startswith(cold) for each in summary["caveats"]].count(True) == 1
     assert quorum("audit", tmp_path).code == 0
-    full = json.loads(quorum("replay", BTC, "--out", tmp_path, "--from", "2024-01-01", *args[2:]).out)
+    full = json.loads(quorum("replay", BTC, "--out", tmp_path, "--force", "--from", "2024-01-01", *args[2:]).out)
     assert not any("averages start" in each for each in full["caveats"])
 
 
@@ -164,12 +164,26 @@ def test_a_finished_run_replaces_the_earlier_one_but_a_failed_run_does_not(tmp_p
     assert {path.name for path in run.iterdir()} == KEPT
     assert quorum("replay", BTC, *HOURS, "--out", run).code == 0
     before = {path: path.read_bytes() for path in run.rglob("*") if path.is_file()}
-    error = refusal("replay", strict, *HOURS, "--out", run)
+    error = refusal("replay", strict, *HOURS, "--out", run, "--force")
     assert error.endswith(f"; its log is in {run / 'failed'}, and the previous run is still in {run}")
     assert {path.name for path in (run / "failed").iterdir()} == KEPT
     assert {path: path.read_bytes() for path in before} == before
     assert quorum("replay", BTC, *HOURS, "--out", run, "--no-report").code == 0
     assert {path.name for path in run.iterdir()} == MADE - {"report.html"}
+
+
+def test_a_different_run_replaces_the_one_in_out_only_with_force(tmp_path: Path) -> None:
+    run, same = tmp_path / "run", (BTC, "--to", "2024-01-01T02:00", "--no-report")
+    assert quorum("replay", *same, "--out", run).code == 0
+    before = {path: path.read_bytes() for path in run.rglob("*") if path.is_file()}
+    changed = ("--set", "cash=5000")
+    shutil.copytree(run, tmp_path / "copy")
+    for other in ((*same, *changed), (*same, "--from", "2024-01-01T01:00"), (tmp_path / "copy", *changed)):
+        assert "--force" in refusal("replay", *other, "--out", run)
+    assert {path: path.read_bytes() for path in run.rglob("*") if path.is_file()} == before
+    assert quorum("replay", *same, "--out", run).code == 0
+    assert quorum("replay", *same, *changed, "--out", run, "--force").code == 0
+    assert json.loads((run / "book.json").read_text())["cash"] == "5000"
 
 
 @pytest.mark.parametrize("there", ["notes.txt", "log/journal.jsonl", "log/mine/a.txt", ".git/config"])

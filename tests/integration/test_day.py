@@ -100,7 +100,7 @@ def feed_the_day(kafka: Kafka, folder: Path) -> None:
 
 def replayed(book: Path, archive: str, out: Path) -> bytes:
     book.write_text(BOOK.format(archive=json.dumps(archive), key=KEY))
-    ended = quorum("replay", book, "--from", "2024-01-03", "--to", "2024-01-04", "--out", out)
+    ended = quorum("replay", book, "--from", "2024-01-03", "--to", "2024-01-04", "--out", out, "--force")
     assert ended.code == 0, ended.err
     return (out / "log" / "SHA256SUMS").read_bytes()
 

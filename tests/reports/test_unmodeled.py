@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from quorum.schemas.currencies import currency_of
+from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
@@ -170,7 +171,7 @@ def test_a_new_book_on_weekly_bars_knows_whether_its_market_closes(
 ) -> None:
     import_bars(tmp_path, name, dates(first, 10, 7), FLAT)
     assert quorum("new", tmp_path / "new.yaml", "--archive", tmp_path / "archive").code == 0
-    assert f"periods_per_year: {periods}" in (tmp_path / "new.yaml").read_text()
+    assert load_book(tmp_path / "new.yaml").periods_per_year == periods
 
 
 @pytest.mark.slow

@@ -46,7 +46,7 @@ from quorum.schemas.events.execution import Booking, OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
 
 MAX_ANSWERS = 10_000
-"""Maximum number of answers to one journal entry. More than this means that agents answer each other in a loop."""
+"""Maximum number of answers to one journal entry, for each 64 instruments. More means that agents answer in a loop."""
 
 _Bound = tuple[Handler, Agent[Any]]
 
@@ -192,8 +192,8 @@ class Desk:
             emitted.append(event)
             if (handlers := routes.get(type(event).__name__)) and (answers := _call(handlers, event)):
                 pending += answers[::-1]
-            if len(emitted) > MAX_ANSWERS:
-                loop = f"over {MAX_ANSWERS:,} answers to one journal entry: agents answer each other for ever"
+            if len(emitted) > MAX_ANSWERS and len(emitted) * 64 > MAX_ANSWERS * len(self.view.instruments):
+                loop = f"over {len(emitted) - 1:,} answers to one journal entry: agents answer each other for ever"
                 raise StoppedError("desk", emitted[0].cause, emitted[0].seq, loop)
         return emitted
 

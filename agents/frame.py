@@ -7,6 +7,7 @@ this for every agent.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from itertools import chain
 from typing import Literal, NamedTuple, cast
 
@@ -38,6 +39,12 @@ def kind_name(kind: int, interval_ns: int) -> str:
 def row_id(instrument: str, kind: int, interval_ns: int, number: int) -> str:
     """Return the id of a market event whose producer did not assign one."""
     return market_id(instrument, kind_name(kind, interval_ns), number)
+
+
+@lru_cache
+def index_of(instruments: tuple[str, ...]) -> dict[str, int]:
+    """Return the index of each instrument. The result is shared, and must not be changed."""
+    return {name: k for k, name in enumerate(instruments)}
 
 
 class Columns(NamedTuple):
@@ -172,7 +179,7 @@ class Frame:
     @classmethod
     def of_events(cls, events: Sequence[Event], instruments: tuple[str, ...]) -> Frame:
         """Return a frame of market events, which must be in journal order and have keys among `instruments`."""
-        index = {name: i for i, name in enumerate(instruments)}
+        index = index_of(instruments)
         # Two flat lists, since numpy is slow to read a list of rows, and a live frame has only a few.
         ints: list[int] = []
         floats: list[float] = []

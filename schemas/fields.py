@@ -25,6 +25,8 @@ MAX_NOTE_CHARS = 2_000
 MAX_TEXT_CHARS = 20_000
 MAX_SETTINGS_CHARS = 200_000
 """Maximum length of a book's settings, including its prompt."""
+MAX_INSTRUMENTS = 10_000
+"""Maximum number of instruments in a book."""
 MAX_BLOB_BYTES = 700_000
 """Maximum size of binary data. In base64, it stays below the limit of a record."""
 MAX_ITEMS = 100

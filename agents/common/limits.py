@@ -23,9 +23,10 @@ def equity_with(k: int, price: float, prices: Floats, exposures: Floats, cash: f
 def is_whole(k: int, now: int, seen: Ints, exposures: Floats) -> bool:
     """Return whether every instrument held, other than the `k`-th, has a price observed at `now`.
 
-    Until then, equity mixes new prices with old ones, and a loss may not be real.
+    Until then, equity mixes new prices with old ones, and a loss may not be real. Bars of one time come in the
+    book's order, so the search starts at the end.
     """
-    for j in range(len(exposures)):  # noqa: SIM110 # a kernel has no generators
+    for j in range(len(exposures) - 1, -1, -1):  # noqa: SIM110 # a kernel has no generators
         if j != k and exposures[j] != 0.0 and seen[j, 0] != now:
             return False
     return True

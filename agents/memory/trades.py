@@ -18,7 +18,7 @@ from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeR
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 
 MAX_PENDING = 256
-"""Maximum number of undecided proposals, and of unfilled approvals, to keep."""
+"""Maximum number of undecided proposals, and of unfilled approvals, to keep besides one for each instrument."""
 
 
 def on_trade_proposed(memory: Memory, event: TradeProposed) -> Iterable[Event]:
@@ -29,7 +29,7 @@ def on_trade_proposed(memory: Memory, event: TradeProposed) -> Iterable[Event]:
     situation = proposed[event.id] = situation_now(
         memory.view, memory.index_of[key], SIDE_OF[event.target], event.observed_at
     )
-    if len(proposed) > MAX_PENDING:
+    if len(proposed) > MAX_PENDING + len(memory.book.instruments):
         del proposed[next(iter(proposed))]
     if memory.book.rag is None or event.adds:
         return ()
@@ -52,7 +52,7 @@ def on_trade_approved(memory: Memory, event: TradeApproved) -> Iterable[Event]:
     approved = memory.state.trades.approved
     if not event.reduce_only and (situation := memory.state.trades.proposed.pop(event.proposal, None)):
         approved[event.id] = Opening(proposal=event.proposal, situation=situation)
-        if len(approved) > MAX_PENDING:
+        if len(approved) > MAX_PENDING + len(memory.book.instruments):
             del approved[next(iter(approved))]
     return ()
 

@@ -104,8 +104,7 @@ class Ahead:
         if len(results.table):
             changed = results.table[:, BAR].astype(np.int64)
             rows, self._instruments = (bars[changed, column].astype(np.int64) for column in (b.ROW, b.INSTRUMENT))
-            sides, turns = np.sign(results.table[:, WANTED]), np.zeros(len(rows), np.bool_)
-            for k, before in enumerate(np.sign(self._wanted[:, 0])):
-                own = self._instruments == k
-                turns[own] = sides[own] != np.append(before, sides[own])[:-1]
-            self._rows, self._turns = rows.tolist(), rows[turns].tolist()
+            order = self._instruments.argsort(kind="stable")
+            own, sides = self._instruments[order], np.sign(results.table[order, WANTED])
+            before = np.where(np.diff(own, prepend=-1), np.sign(self._wanted[own, 0]), np.roll(sides, 1))
+            self._rows, self._turns = rows.tolist(), rows[np.sort(order[sides != before])].tolist()

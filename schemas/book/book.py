@@ -54,7 +54,7 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.book.voters import ModelSettings as ModelSettings  # noqa: PLC0414 # part of a book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
-from quorum.schemas.fields import BOOK_NAME
+from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
 from quorum.schemas.prompts import Prompt
 
 _ProperName = Annotated[str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)")]
@@ -257,7 +257,7 @@ class Book(Section, frozen=True, kw_only=True):
 
     name: Annotated[str, Meta(pattern=f"^{BOOK_NAME.pattern}$")]
     """Name of the book: lower-case letters, digits and hyphens."""
-    instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=64)]
+    instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=MAX_INSTRUMENTS), MANY]
     """The instruments to trade. A book's file may instead name a YAML file that lists them, relative to itself."""
     archive: str = ""
     """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
@@ -333,7 +333,10 @@ class Book(Section, frozen=True, kw_only=True):
     def listings(self) -> tuple[tuple[int, ...], ...]:
         """For each instrument, the indices of those that routing treats as one with it, its own included."""
         symbols = [each.id.partition("@")[0] if self.execution.route else each.id for each in self.instruments]
-        return tuple(tuple(k for k, other in enumerate(symbols) if other == symbol) for symbol in symbols)
+        found: dict[str, tuple[int, ...]] = {}
+        for k, symbol in enumerate(symbols):
+            found[symbol] = (*found.get(symbol, ()), k)
+        return tuple(found[symbol] for symbol in symbols)
 
     @property
     def code(self) -> tuple[Code, ...]:

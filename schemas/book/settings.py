@@ -11,7 +11,7 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct, ValidationError
 
-from quorum.schemas.fields import Range
+from quorum.schemas.fields import MAX_INSTRUMENTS, Range
 from quorum.schemas.values import record_test
 
 _LEAST = 1e-6
@@ -28,7 +28,7 @@ def within(low: float, high: float, *, or_zero: bool = False) -> Meta:
     return Meta(extra={"range": Range(low, high, f"{first} to {last}", refusal, or_zero=or_zero), "short": True})
 
 
-MANY = Meta(extra={"items": 1_000})
+MANY = Meta(extra={"items": MAX_INSTRUMENTS})
 """Raises the limit on the number of items in a list or map."""
 Names = Annotated[tuple[str, ...], MANY]
 

@@ -14,11 +14,10 @@ import numpy as np
 from quorum.agents.frame import BAR, TRADE, Floats, Frame, Ints
 from quorum.connectors.archive.columns import Mask
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.fields import MAX_INSTRUMENTS
 
 TICK_RANK, BAR_RANK = 3, 4
 """Ranks of events with the same time: ticks come before bars. Trades and quotes share a rank."""
-MAX_INSTRUMENTS = 64
-"""Maximum number of instruments in a book; see `schemas.book.book`."""
 IntOrInts = TypeVar("IntOrInts", int, Ints)
 
 

@@ -13,11 +13,11 @@ from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.currencies import currency_of
 from quorum.schemas.errors import ArchiveError, BookError
+from quorum.schemas.fields import MAX_INSTRUMENTS
 
 if TYPE_CHECKING:
     from quorum.connectors.inspection.inventory import Inventory, Market
 
-MAX_INSTRUMENTS = 64
 MAX_NAMED = 8
 """Maximum number of instruments listed in an error message."""
 HOUR_S, DAY_S = 3_600, 86_400
@@ -114,8 +114,8 @@ def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
     markets = [held[key] for key in requested or held]
     if len(markets) > MAX_INSTRUMENTS:
         raise BookError(
-            f"{where}: contains {len(markets):,} instruments, but a book trades at most {MAX_INSTRUMENTS}; choose with"
-            " --instrument"
+            f"{where}: contains {len(markets):,} instruments, but a book trades at most {MAX_INSTRUMENTS:,}; choose"
+            " with --instrument"
         )
     has_texts = bool(inventory.text_keys)
     return Fitted(

@@ -13,7 +13,7 @@ from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.streams.alerts.outbox import Outbox, notice_of
 from quorum.streams.ops.bookview import trade_of
 
-MAX_ANSWERS = 256
+MAX_ANSWERS = 2_048
 """Number of an agent's answers to one event that are searched for an alert. A later one has the kind `other`."""
 _KIND_BY_TEXT: tuple[tuple[str, re.Pattern[str], NoticeKind | None], ...] = (
     ("", re.compile(r"^the budget of "), "budget"),

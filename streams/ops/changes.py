@@ -10,6 +10,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.kafka.publisher import Publisher
@@ -42,8 +43,13 @@ def code_run_by(kafka: Kafka, name: str) -> list[Code]:
 
 
 def change_request(book: Book, operator: str, reason: str = "") -> BookChangeRequested:
-    """Return the request to run a book with these settings from now on."""
-    now = time.time_ns()
+    """Return the request to run a book with these settings from now on. Raises BookError if they are too long."""
+    now, settings = time.time_ns(), settings_of(book)
+    if len(settings) > MAX_SETTINGS_CHARS:
+        raise BookError(
+            f"{book.name} cannot run live: its settings have {len(settings):,} characters, and a Kafka message has room"
+            f" for {MAX_SETTINGS_CHARS:,}; split its {len(book.instruments):,} instruments over several books"
+        )
     return BookChangeRequested(
         id=f"{operator}/change/{now}",
         key=book.name,
@@ -51,13 +57,13 @@ def change_request(book: Book, operator: str, reason: str = "") -> BookChangeReq
         observed_at=now,
         operator=operator,
         reason=reason,
-        settings=settings_of(book),
+        settings=settings,
     )
 
 
 def request_changes(kafka: Kafka, books: Iterable[Book], operator: str, reason: str = "") -> None:
     """Request new settings for books. They apply once the sequencer and the desk have processed the request."""
-    publisher = Publisher(kafka)
-    for book in books:
-        publisher.send(signed(change_request(book, operator, reason), kafka))
+    requests, publisher = [change_request(book, operator, reason) for book in books], Publisher(kafka)
+    for request in requests:
+        publisher.send(signed(request, kafka))
     publisher.confirm()

@@ -143,7 +143,7 @@ def measure(
             bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
             remember(moves, k, began // slot_ns, high, low)
             remember(moves, k, slot, close, close)
-        whole = is_whole(k, now, seen, exposures)
+        whole = max_loss < inf and is_whole(k, now, seen, exposures)
         if max_loss < inf and (whole or is_later(now, seen, seen[k, 0])):
             equity = equity_with(k, price if whole else prices[k], prices, exposures, cash)
             priced_at = now if whole else latest(seen)

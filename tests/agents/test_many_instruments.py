@@ -1,0 +1,36 @@
+"""A book with thousands of instruments trades, and what cannot run live is refused."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorum.agents import desk
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.execution import OrderRequested
+from quorum.streams.ops.changes import change_request
+from tests.agents.builders import kill, make_book
+from tests.agents.scene import all_of
+from tests.agents.test_running import WIDE, Stage
+
+NAMES = tuple(f"N{n}/USD@x" for n in range(3_000))
+
+
+def test_the_answers_to_a_kill_switch_may_grow_with_the_positions(monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = Stage(*NAMES[:128], risk=WIDE | {"order_pct": 0.5, "max_orders_per_day": 1_000})
+    for name in NAMES[:128]:
+        stage.set_position(key=name)
+    monkeypatch.setattr(desk, "MAX_ANSWERS", 4 * 64)
+    answers = stage.send(kill(2))
+    assert len(answers) > desk.MAX_ANSWERS
+    assert tuple(order.instrument for order in all_of(OrderRequested, answers)) == NAMES[:128]
+
+
+def test_routing_finds_the_listings_of_each_symbol() -> None:
+    listings = make_book((*NAMES, "N7/USD@y"), execution={"route": True}).listings
+    assert (listings[7], listings[8], listings[3_000]) == ((7, 3_000), (8,), (7, 3_000))
+
+
+def test_settings_that_fit_no_kafka_message_are_refused() -> None:
+    assert change_request(make_book(NAMES[:650]), "ann").settings.count("/USD@x") == 650
+    with pytest.raises(BookError, match="1,000 instruments"):
+        change_request(make_book(NAMES[:1_000]), "ann")

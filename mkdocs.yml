@@ -112,5 +112,5 @@ nav:
           - decisions/0015-pages-read-a-projection.md
           - decisions/0016-the-executor-converges.md
           - decisions/0017-no-index-for-similar-trades.md
-          - decisions/0018-a-candidate-takes-a-seat.md
+          - decisions/0018-a-candidate-replaces-a-voter.md
           - decisions/0019-six-owners.md

@@ -93,7 +93,7 @@ def main() -> None:
     with Bar() as bar:
         for case in bar.track(CASES, description="replays"):
             runs = [changes_of(frame, case, seed) for seed in range(seeds)]
-            reached = [{stage: each.standing.outcomes for stage, each in run.items()} for run in runs]
+            reached = [{stage: each.performance.outcomes for stage, each in run.items()} for run in runs]
             cells = [cell([run[stage] for run in reached if stage in run]) for stage in ("stopped", "share", "full")]
             demoted = [max(0, run["shadow"] - run.get("full", run["shadow"])) for run in reached if "shadow" in run]
             name = ", then ".join(f"{each:.0%}" for each in dict.fromkeys(case))

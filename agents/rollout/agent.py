@@ -165,20 +165,20 @@ class Rollout(Agent[RolloutState]):
         if ended.incumbent == self.incumbent(name):
             record.compare(results, ended.weight)
             trial.in_stage += added
-        standing, against = record.standing(), self.objection(name)
+        performance, against = record.performance(), self.objection(name)
         fields: dict[str, Any] = {"model": name, "incumbent": ended.incumbent, "stage": trial.stage}
-        yield self.emit(CandidateScored, cause, **fields, standing=standing, objection=against)
+        yield self.emit(CandidateScored, cause, **fields, performance=performance, objection=against)
         if trial.stage in VOTING and (worse := deterioration(record, self._settings)):
             yield from self._demote(cause, name, "shadow", worse)
             trial.record = TrackRecord()  # its good past says nothing about what it has become
         elif trial.stage in VOTING and (silent := silence(record)):
             yield from self._demote(cause, name, "shadow", silent)
-        elif standing.high < self._settings.min_accuracy:
+        elif performance.high < self._settings.min_accuracy:
             bar = f"{self._settings.min_accuracy:.1%}"
-            yield from self._demote(cause, name, "stopped", f"{accuracy_of(standing)} is clearly below {bar}")
+            yield from self._demote(cause, name, "stopped", f"{accuracy_of(performance)} is clearly below {bar}")
             trial.rounds.clear()
         elif not against and self._settings.auto_promote:
-            yield self._move(cause, name, NEXT[trial.stage], f"{accuracy_of(standing)} allows it")
+            yield self._move(cause, name, NEXT[trial.stage], f"{accuracy_of(performance)} allows it")
         elif not against and not trial.is_announced:
             trial.is_announced = True
             text = f"{name} may be promoted; see `quorum models status {self.book.name}`"
@@ -240,7 +240,7 @@ class Rollout(Agent[RolloutState]):
         trial = self.state.trials[name]
         trial.stage, trial.in_stage, trial.is_announced = stage, 0.0, False
         self._follow_incumbents()
-        fields: dict[str, Any] = {"model": name, "version": trial.version, "standing": trial.record.standing()}
+        fields: dict[str, Any] = {"model": name, "version": trial.version, "performance": trial.record.performance()}
         return self.emit(ModelStageChanged, cause, **fields, stage=stage, reason=reason, operator=operator)
 
     def _unknown(self, model: str) -> str:

@@ -10,7 +10,7 @@ import msgspec
 from quorum.agents.common.accuracy import WHOLE
 from quorum.agents.series.exact import log
 from quorum.schemas.book.rollout import RolloutSettings
-from quorum.schemas.events.rollout import Standing
+from quorum.schemas.events.rollout import Performance
 
 ALPHA = 0.05
 MIXING = 10.0
@@ -86,14 +86,14 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         self.missed_in_a_row = 0 if has_answered else self.missed_in_a_row + 1
         self.absence = max(0, self.absence - 1) if has_answered else min(MAX_ABSENCE, self.absence + MISS_COST)
 
-    def standing(self) -> Standing:
+    def performance(self) -> Performance:
         """Return the record as events show it."""
         constant = (self.outcomes + fsum(map(abs, self.drift.values()))) / 2
         accuracy, one_sided = (
             min(1.0, hits / self.outcomes) if self.outcomes else 0.5 for hits in (self.hits, constant)
         )
         margin = margin_of(self.outcomes)
-        return Standing(
+        return Performance(
             outcomes=round(self.outcomes),
             accuracy=accuracy,
             low=max(0.0, accuracy - margin),
@@ -109,7 +109,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
 
 def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> str:
     """Return why a candidate with `in_stage` outcomes in its stage cannot be promoted, or an empty string."""
-    now, needed = record.standing(), settings.min_outcomes
+    now, needed = record.performance(), settings.min_outcomes
     rules = (
         (
             in_stage < needed,
@@ -145,6 +145,6 @@ def silence(record: TrackRecord) -> str:
     return "it gave no answer in too many of the recent rounds" if record.absence >= MAX_ABSENCE else ""
 
 
-def accuracy_of(standing: Standing) -> str:
+def accuracy_of(performance: Performance) -> str:
     """Return the accuracy with its interval, in words."""
-    return f"an accuracy of {standing.accuracy:.1%} ({standing.low:.1%} to {standing.high:.1%})"
+    return f"an accuracy of {performance.accuracy:.1%} ({performance.low:.1%} to {performance.high:.1%})"

@@ -16,8 +16,8 @@ from quorum.schemas.errors import BookError
 from quorum.storage.book.files import build_book, load_book
 
 
-def add_candidate(path: Path, version: Version, seat: str) -> None:
-    """Make a version a candidate for a seat. Raises BookError, and changes nothing, if the book would be invalid."""
+def add_candidate(path: Path, version: Version, replaces: str) -> None:
+    """Make a version a candidate to replace a voter. Raises BookError, and changes nothing, if that is invalid."""
     before = load_book(path)
     if path.suffix == ".json":
         raise BookError(f"{path}: cannot be edited; name a BOOK.yaml")
@@ -29,7 +29,9 @@ def add_candidate(path: Path, version: Version, seat: str) -> None:
     settings = yaml.load(path.read_text("utf-8"))
     weights = {"path": relpath(version.file, path.parent), "sha256": version.card.sha256}
     settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": weights}
-    settings.setdefault("rollout", {}).setdefault("candidates", []).append({"model": version.name, "replaces": seat})
+    settings.setdefault("rollout", {}).setdefault("candidates", []).append(
+        {"model": version.name, "replaces": replaces}
+    )
     yaml.dump(settings, text)
     with atomic_write(path.resolve()) as part:
         part.write_text(text.getvalue(), "utf-8")

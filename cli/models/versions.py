@@ -71,7 +71,7 @@ def print_version(registry: Path, name: str) -> None:
 def accept(
     name: Annotated[str, VERSION],
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book to edit.")],
-    replaces: Annotated[str, typer.Option(help="The voter whose seat it may earn.", metavar="MODEL")],
+    replaces: Annotated[str, typer.Option(help="The voter that it may replace.", metavar="MODEL")],
     registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
 ) -> None:
     """Add a version to a book's file, as a candidate in shadow mode.
@@ -86,7 +86,7 @@ def accept(
 
     add_candidate(book, version(registry, name), replaces)
     sys.stdout.write(
-        f"{book}: {name} is a candidate for the seat of {replaces}; backtest the book, or start the trial with"
+        f"{book}: {name} is a candidate to replace {replaces}; backtest the book, or start the trial with"
         f" `quorum books apply {book}`\n"
     )
 
@@ -139,7 +139,7 @@ def _of_live(name: str) -> list[Status]:
             model=model,
             incumbent=desk.rollout.incumbent(model),
             stage=trial.stage,
-            standing=trial.record.standing(),
+            performance=trial.record.performance(),
             objection=desk.rollout.objection(model),
             successor=successor_of(desk.book, model, full),
         )

@@ -194,7 +194,9 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]} ({', '.join(map(describe_vote, e.votes))})"
     ),
     decisions.QuestionScreened: lambda e: f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked",
-    rollout.CandidateScored: lambda e: f"{e.model} has {accuracy_of(e.standing)} in {e.standing.outcomes:,} outcomes",
+    rollout.CandidateScored: lambda e: (
+        f"{e.model} has {accuracy_of(e.performance)} in {e.performance.outcomes:,} outcomes"
+    ),
     rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
     decisions.RegimeAssessed: lambda e: f"The market in {e.instrument} turned {e.regime}",
     decisions.PositionWanted: _wanted,

@@ -11,7 +11,7 @@ from quorum.agents.rollout.record import TrackRecord, accuracy_of
 from quorum.formats import moment
 from quorum.reports.explain.describe import STAGES, describe
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Stage, Standing
+from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Performance, Stage
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.rundir import RunDir
 
@@ -24,7 +24,7 @@ class Status(msgspec.Struct, kw_only=True):
     model: str
     incumbent: str
     stage: Stage = "shadow"
-    standing: Standing = TrackRecord().standing()
+    performance: Performance = TrackRecord().performance()
     objection: str = "it has no outcomes yet"
     successor: str = ""
     """The later candidate that votes in its place."""
@@ -32,10 +32,10 @@ class Status(msgspec.Struct, kw_only=True):
 
     def lines(self) -> list[str]:
         """Return a title and its details."""
-        now, side = self.standing, "behind" if self.standing.lead < 0 else "ahead of"
+        now, side = self.performance, "behind" if self.performance.lead < 0 else "ahead of"
         lines = [f"{self.model} {STAGES[self.stage]}"]
         if self.successor and self.stage in VOTING:
-            lines = [f"{self.model} does not vote while {self.successor} has its seat"]
+            lines = [f"{self.model} does not vote while {self.successor} votes in its place"]
         if now.outcomes:
             lines += [
                 f"It has {accuracy_of(now)} in {now.outcomes:,} outcomes. A constant answer has {now.one_sided:.1%}.",
@@ -64,7 +64,7 @@ def read_candidates(run: RunDir, book: Book) -> list[History]:
     events: Any = run.events(TOPIC_OF[CandidateScored], CandidateScored, ModelStageChanged)
     for event in events:
         status, scores = found.setdefault(event.model, History(Status(model=event.model, incumbent=""), []))
-        status.stage, status.standing = event.stage, event.standing
+        status.stage, status.performance = event.stage, event.performance
         if isinstance(event, CandidateScored):
             status.incumbent, status.objection = event.incumbent, event.objection
             scores.append(event)
@@ -92,12 +92,12 @@ def _chart(history: History, book: Book) -> dict[str, Any]:
         return round(WIDTH * (at - first) / max(1, last - first))
 
     def points(field: str) -> list[str]:
-        return [f"{x_of(each.observed_at)},{_y_of(getattr(each.standing, field))}" for each in shown]
+        return [f"{x_of(each.observed_at)},{_y_of(getattr(each.performance, field))}" for each in shown]
 
     return {
         "band": " ".join([*points("low"), *reversed(points("high"))]),
         "accuracy": " ".join(points("accuracy")),
-        "bar": " ".join(f"{x_of(each.observed_at)},{_y_of(max(least, each.standing.one_sided))}" for each in shown),
+        "bar": " ".join(f"{x_of(each.observed_at)},{_y_of(max(least, each.performance.one_sided))}" for each in shown),
         "changes": [(x_of(each.observed_at), each.stage) for each in history.status.changes],
         "first": first,
         "last": last,

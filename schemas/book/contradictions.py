@@ -242,17 +242,17 @@ def _screen_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _rollout_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     taken = [*book.analysts.models, book.analysts.screen]
     for i, each in enumerate(book.rollout.candidates):
-        field, name, seat = f"rollout.candidates[{i}]", each.model, each.replaces
+        field, name, replaced = f"rollout.candidates[{i}]", each.model, each.replaces
         if name not in book.models:
             yield f"{field}.model", f"model {name!r} is not in `models`"
         elif name in taken:
             yield f"{field}.model", f"{name!r} is asked already; list it once, as a voter or as a candidate"
         elif book.models[name].is_hosted and name not in book.budget.models:
             yield f"budget.models.{name}", "is required, or the candidate could spend what the voters need"
-        if seat not in book.analysts.models:
-            yield f"{field}.replaces", f"model {seat!r} is not in `analysts.models`"
-        if seat in (book.analysts.screen, book.consensus.fallback):
-            yield f"{field}.replaces", f"{seat!r} is the screen or the fallback; choose another voter's seat"
+        if replaced not in book.analysts.models:
+            yield f"{field}.replaces", f"model {replaced!r} is not in `analysts.models`"
+        if replaced in (book.analysts.screen, book.consensus.fallback):
+            yield f"{field}.replaces", f"{replaced!r} is the screen or the fallback; choose another voter"
         taken.append(name)
 
 

@@ -10,7 +10,7 @@ from quorum.schemas.book.settings import Count, Section, within
 
 
 class Candidate(Section, frozen=True, kw_only=True):
-    """A model on trial for the seat of a voter."""
+    """A model on trial to replace a voter."""
 
     model: str
     """Name of the candidate, from `models`."""

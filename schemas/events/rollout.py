@@ -26,7 +26,7 @@ class DemotionRequested(Command, frozen=True, kw_only=True):
     reason: Note = ""
 
 
-class Standing(Record, frozen=True, kw_only=True):
+class Performance(Record, frozen=True, kw_only=True):
     """A candidate's record. An outcome is one horizon's worth of rounds in which it said BUY or SELL."""
 
     outcomes: Count
@@ -49,12 +49,12 @@ class Standing(Record, frozen=True, kw_only=True):
 
 
 class CandidateScored(Event, frozen=True, kw_only=True):
-    """A round of questions to a candidate and the incumbent of its seat has been measured."""
+    """A round of questions to a candidate and its incumbent has been measured."""
 
     model: Name
     incumbent: Name
     stage: Stage
-    standing: Standing
+    performance: Performance
     objection: Note = ""
     """Why it cannot be promoted now; empty if it can."""
 
@@ -69,5 +69,5 @@ class ModelStageChanged(Event, frozen=True, kw_only=True):
     reason: Note
     operator: Label = ""
     """Who asked for it; empty if the book's rules did."""
-    standing: Standing
+    performance: Performance
     """The record that led to the change."""

@@ -44,7 +44,7 @@ RESEEDED = (
 )  # fmt: skip
 """Books that use a second seed, because nothing was filled with their first."""
 OPERATOR_KEY = Ed25519PrivateKey.from_private_bytes(bytes(32))
-SEATS = {"good": "m0", "fickle": "m1", "bad": "m2"}
+REPLACES = {"good": "m0", "fickle": "m1", "bad": "m2"}
 """Candidates of a rollout, and the voters that they may replace."""
 TEXTS = (
     "Exchange hacked, funds stolen from {}",
@@ -227,7 +227,7 @@ def _texts(case: Case, random: Random) -> None:
 
 def _rollout(case: Case, random: Random) -> None:
     rollout = {
-        "candidates": [{"model": name, "replaces": seat} for name, seat in SEATS.items()],
+        "candidates": [{"model": name, "replaces": replaced} for name, replaced in REPLACES.items()],
         "horizon_min": 3 * case.bar_min,
         "min_outcomes": 5,
         "share_pct": 50,
@@ -235,7 +235,7 @@ def _rollout(case: Case, random: Random) -> None:
         "auto_promote": random.random() < 0.6,
     }
     case.set(
-        {f"models.{name}": {"kind": "trend"} for name in SEATS}
+        {f"models.{name}": {"kind": "trend"} for name in REPLACES}
         | {"rollout": rollout, "analysts.models": hostile.MODELS, "analysts.every_min": 3 * case.bar_min}
     )
     for kind in (*[PromotionRequested] * 5, DemotionRequested, DemotionRequested):

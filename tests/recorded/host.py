@@ -52,7 +52,7 @@ from quorum.schemas.events.verdicts import PricePart, VerdictFailed, VerdictGive
 from quorum.schemas.signing import signed_part
 from quorum.strategies.runtime import live
 from tests.recorded import files
-from tests.recorded.books import OPERATOR_KEY, SEATS, Case, changed
+from tests.recorded.books import OPERATOR_KEY, REPLACES, Case, changed
 from tests.simulation.hostile import ACTIONS, MODELS, START
 
 RUNTIME = live(files.ALL)
@@ -230,15 +230,15 @@ class Host:
         Which questions a candidate in stage `share` votes on depends on their ids. So that this decides nothing, it
         answers like the voter that it may replace, and both are then right.
         """
-        seat = SEATS.get(request.model, request.model)
-        is_shared = any(self._stages.get(name) == "share" for name in SEATS if SEATS[name] == seat)
+        replaced = REPLACES.get(request.model, request.model)
+        is_shared = any(self._stages.get(name) == "share" for name in REPLACES if REPLACES[name] == replaced)
         question = request.observed_at, request.instrument
-        random = self._random(*question, seat if is_shared else request.model)
+        random = self._random(*question, replaced if is_shared else request.model)
         [price] = [part.close for part in request.prompt if isinstance(part, PricePart)]
         delay_ms = random.choice((0, 200, 200, 5_000, 5_000, 50_000))
         action: str = (self._random(*question) if random.random() < 0.8 else random).choice(ACTIONS)
         has_failed = random.random() < 0.1
-        if is_shared or request.model in SEATS:
+        if is_shared or request.model in REPLACES:
             action, delay_ms, has_failed = self._foresight(request, price, is_shared=is_shared), 0, False
         fields: dict[str, Any] = {"key": request.instrument, "cause": request.id, "question": request.question}
         fields |= {"instrument": request.instrument, "model": request.model}
@@ -251,7 +251,7 @@ class Host:
             fields["size_hint"] = random.choice((None, None, None, None, None, 0.0, 0.5, 1.0))
             fields["horizon_ms"] = random.choice((None, 5 * 60_000 * self._case.bar_min))
         answer = self._input(VerdictFailed if has_failed else VerdictGiven, request.id, delay_ms * NS_PER_MS, **fields)
-        self._push(answer, VERDICT, f"{request.instrument} {MODELS.index(seat)} {request.model}")
+        self._push(answer, VERDICT, f"{request.instrument} {MODELS.index(replaced)} {request.model}")
 
     def _foresight(self, request: VerdictRequested, price: float, *, is_shared: bool) -> str:
         """Return a candidate's answer: `good` is right, `bad` wrong, and `fickle` right for most of the run."""

@@ -15,7 +15,7 @@ from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.lessons import LessonProposed, Sample
-from quorum.schemas.events.rollout import CandidateScored, Standing
+from quorum.schemas.events.rollout import CandidateScored, Performance
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
@@ -29,7 +29,7 @@ PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
     Neighbour: (TradesRecalled, "neighbours", 0),
     PastBar: (HistoryGiven, "bars", 0),
     Sample: (LessonProposed, "samples", 0),
-    Standing: (CandidateScored, "standing", None),
+    Performance: (CandidateScored, "performance", None),
     InstructionPart: (VerdictRequested, "prompt", 0),
     PricePart: (VerdictRequested, "prompt", 1),
     TextPart: (VerdictRequested, "prompt", 3),
@@ -70,7 +70,7 @@ NUMBERS = {
         ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
         TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
-        Standing.outcomes Standing.drawdown Standing.lag Standing.rounds Standing.missed
+        Performance.outcomes Performance.drawdown Performance.lag Performance.rounds Performance.missed
         LossesSearched.tried LossesSearched.tested LossesSearched.passed
         TweetPosted.followers TweetPosted.retweets SentimentMeasured.tweets SentimentMeasured.news
         VerdictGiven.prompt_tokens VerdictGiven.reply_tokens VerdictGiven.latency_ms VerdictFailed.latency_ms
@@ -83,7 +83,7 @@ NUMBERS = {
         JournalProcessed.bars_needed SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
     "0 to 1": """
-        LessonProposed.p_value Standing.accuracy Standing.low Standing.high Standing.one_sided
+        LessonProposed.p_value Performance.accuracy Performance.low Performance.high Performance.one_sided
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         TradeProposed.confidence
         Vote.confidence QuestionScreened.confidence TradeProposed.conviction OutcomeMeasured.confidence
@@ -107,7 +107,7 @@ NUMBERS = {
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """
-        Sample.mean_pct Sample.others_mean_pct Standing.lead
+        Sample.mean_pct Sample.others_mean_pct Performance.lead
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
         TradeClosed.return_pct Neighbour.return_pct""",

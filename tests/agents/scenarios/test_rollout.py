@@ -1,4 +1,4 @@
-"""A candidate for the seat of m0 earns its vote, loses it, or is stopped. The market zigzags predictably."""
+"""A candidate to replace m0 earns its vote, loses it, or is stopped. The market zigzags predictably."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class Session:
         return all_of(VerdictRequested, self.send(clock((self.step - 1) * STEP)))
 
     def play(self, steps: int, **habits: Habit) -> list[Event]:
-        """Ask and answer. By default m1 is right and the others hold, so whoever has the seat of m0 decides."""
+        """Ask and answer. By default m1 is right and the others hold, so m0 or its replacement decides."""
         first, habits = len(self.emitted), {"m1": right} | habits
         for _ in range(steps):
             for request in reversed(self.ask()):
@@ -143,7 +143,12 @@ def test_a_good_candidate_goes_from_shadow_mode_to_a_share_to_a_full_vote() -> N
     assert "new may be promoted" in only(AlertRaised, session.play(5, new=right)).text
 
     step = only(ModelStageChanged, session.promote())
-    assert (step.stage, step.operator, step.standing.outcomes, step.standing.accuracy) == ("share", "ann", 34, 1.0)
+    assert (step.stage, step.operator, step.performance.outcomes, step.performance.accuracy) == (
+        "share",
+        "ann",
+        34,
+        1.0,
+    )
     assert only(AlertRaised, session.promote()).refuses  # a second click
     shared = voters(session.play(200, new=right))
     assert 25 < shared.count(["m1", "m2", "new"]) < 55
@@ -168,10 +173,10 @@ def test_a_candidate_that_deteriorates_is_demoted_at_its_drawdown_and_starts_aga
     session = with_full_vote()
     assert not stages(session.play(6, new=wrong))
     events = session.play(2, new=right)
-    assert only(ModelStageChanged, events).standing.drawdown == 6
+    assert only(ModelStageChanged, events).performance.drawdown == 6
     assert "new has lost its vote" in only(AlertRaised, events).text
     assert voters(events) == 2 * [["m0", "m1", "m2"]]
-    assert all_of(CandidateScored, events)[-1].standing.outcomes == 1
+    assert all_of(CandidateScored, events)[-1].performance.outcomes == 1
 
 
 @pytest.mark.slow
@@ -206,7 +211,7 @@ def test_a_promotion_is_refused(new: Habit, m0: Habit, price: Callable[[int], fl
 
 def test_overlapping_horizons_and_more_instruments_add_no_outcomes() -> None:
     book = book_of(BTC, ETH, rollout={"horizon_min": 3 * STEP})
-    last = all_of(CandidateScored, Session(book).play(31, new=right))[-1].standing
+    last = all_of(CandidateScored, Session(book).play(31, new=right))[-1].performance
     assert (last.outcomes, last.accuracy) == (10, 1.0)
 
 
@@ -214,8 +219,8 @@ def test_overlapping_horizons_and_more_instruments_add_no_outcomes() -> None:
 def test_questions_within_one_horizon_are_all_measured(otherwise: Habit, accuracy: float, missed: int) -> None:
     session = Session(book_of(rollout={"horizon_min": 3 * STEP}))
     events = session.play(33, new=lambda step: otherwise(step) if step % 3 else right(step))
-    standing = all_of(CandidateScored, events)[29].standing
-    assert (round(standing.accuracy, 9), standing.missed) == (accuracy, missed)
+    performance = all_of(CandidateScored, events)[29].performance
+    assert (round(performance.accuracy, 9), performance.missed) == (accuracy, missed)
 
 
 @pytest.mark.parametrize(("confidence", "outcomes"), [(0.6, 1), (0.59, 0)])
@@ -223,7 +228,7 @@ def test_an_answer_that_the_vote_would_count_as_hold_is_no_outcome(confidence: f
     session = Session(book_of(consensus={"min_confidence": 0.6}))
     for request in session.ask():
         session.send(verdict(request, "BUY", confidence=confidence))
-    assert only(CandidateScored, session.play(1)).standing.outcomes == outcomes
+    assert only(CandidateScored, session.play(1)).performance.outcomes == outcomes
 
 
 def test_a_constant_answer_is_chosen_for_each_instrument() -> None:
@@ -260,7 +265,7 @@ def test_a_call_weighs_the_same_however_many_others_the_candidate_makes() -> Non
     record, right_call = TrackRecord(), Outcome(BTC, side=1, move=1, incumbent_gain=0)
     record.add([right_call, replace(right_call, instrument=ETH, side=0)], 1)
     record.add([replace(right_call, side=-1), replace(right_call, instrument=ETH, side=-1)], 1)
-    assert record.standing().accuracy == pytest.approx(1 / 3)
+    assert record.performance().accuracy == pytest.approx(1 / 3)
 
 
 @pytest.mark.parametrize(("age_min", "outcomes"), [(5, 1), (6, 0)])
@@ -270,7 +275,7 @@ def test_an_answer_at_a_stale_price_is_no_outcome(age_min: int, outcomes: int) -
     for request in all_of(VerdictRequested, session.send(clock(age_min))):
         session.send(verdict(request, "BUY", age_min))
     session.send(bar(2 * STEP, 101.0))
-    assert only(CandidateScored, session.send(clock(2 * STEP))).standing.outcomes == outcomes
+    assert only(CandidateScored, session.send(clock(2 * STEP))).performance.outcomes == outcomes
 
 
 @pytest.mark.slow
@@ -284,8 +289,8 @@ def test_a_late_answer_is_a_missed_one() -> None:
     session = Session(book_of())
     for request in session.ask():
         session.send(verdict(request, "BUY", 1 if request.model == "new" else 0))
-    standing = only(CandidateScored, session.play(1)).standing
-    assert (standing.outcomes, standing.missed) == (0, 1)
+    performance = only(CandidateScored, session.play(1)).performance
+    assert (performance.outcomes, performance.missed) == (0, 1)
 
 
 def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> None:
@@ -313,7 +318,7 @@ def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> No
         (book_of(rollout={"share_pct": 50}, models={"new": {"kind": "trend", "latency_ms": 5}}), []),
     ],
 )
-def test_a_vote_belongs_to_one_version_in_one_seat(changed: Book, expected: list[str]) -> None:
+def test_a_vote_belongs_to_one_version_that_replaces_one_voter(changed: Book, expected: list[str]) -> None:
     session = with_full_vote()
     session.play(1, new=right)
     assert stages(session.change(changed)) == expected

@@ -122,7 +122,7 @@ def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:
     assert quorum("replay", "book.yaml", "--out", "run", "--to", "2024-01-03").code == 0
     [status] = json.loads(quorum("models", "status", "./run", "--json").out)
     assert (status["stage"], status["incumbent"]) == ("shadow", "old")
-    assert 10 < status["standing"]["outcomes"] <= 48
+    assert 10 < status["performance"]["outcomes"] <= 48
     assert "It cannot be promoted: it has" in quorum("models", "status", "./run").out
     assert "new is asked, but has no vote" in Path("run/report.html").read_text()
     assert quorum("audit", "run").code == 0

@@ -156,7 +156,7 @@ class Compiled:
 def _software() -> str:
     """Return a digest of all code of Quorum that a loop may contain."""
     root = Path(agents.__file__).parent
-    folders = root / "series", root / "indicators", Path(__file__).parent
+    folders = root / "common", root / "series", root / "indicators", Path(__file__).parent
     return blake2b(b"".join(path.read_bytes() for each in folders for path in sorted(each.glob("*.py")))).hexdigest()
 
 

@@ -1,49 +1,74 @@
-"""Indicators of an instrument: how each market event changes them.
+"""The book's indicators: how each market event changes them. A rule's `ema`, `rsi` and `atr` use the same formulas.
 
-A rule takes and returns scalars, so that a compiled loop can keep an instrument's whole row in registers. Each rule is
-written once: `agents.scan.rows` runs it over a span or a single event, and agents call it from Python.
+The functions take and return scalars, so that a compiled loop can keep an instrument's whole row in registers.
 
-Sources: EMA with alpha 2/(n+1), seeded by the first close; RSI and ATR with Wilder's smoothing (Wilder 1978, New
-Concepts in Technical Trading Systems), as running means until n bars are known; variance of returns with exponential
-weights (RiskMetrics Technical Document 1996, section 5.2).
+EMA, RSI and ATR have TA-Lib's values, and are plain means until their period is full (Wilder 1978, New Concepts in
+Technical Trading Systems). The variance of returns has exponential weights (RiskMetrics 1996, section 5.2).
 """
 
 from __future__ import annotations
 
 from math import sqrt
 
+from quorum.agents.common.bars import build_bar, price_of
 from quorum.agents.common.kernels import inlined, kernel
-from quorum.agents.common.records import (
-    FROM_BARS,
-    FROM_QUOTES,
-    FROM_SHORTER_BARS,
-    FROM_TRADES,
-    Closed,
-    Forming,
-    Row,
-    Settings,
-    row_of,
-    settings_of,
-    store_row,
-)
-from quorum.agents.frame import BAR, TRADE, Floats
+from quorum.agents.common.records import Closed, Row, Settings, row_of, settings_of, store_row
+from quorum.agents.frame import BAR, Floats
+from quorum.schemas.base import NS_PER_S
 
 ANCHOR_BARS = 30
 """Window, in bars, of the price move that texts are checked against. The anchor is 30 to 60 bars old."""
 
 
 @inlined
+def smoothed(mean: float, value: float, count: float, period: float, weight: float) -> float:
+    """Return an average after its `count`-th value: the mean of the first `period`, then each new one with `weight`.
+
+    `mean` must be 0 before the first value.
+    """
+    return mean + (value - mean) * (1.0 / count if count <= period else weight)
+
+
+@inlined
+def next_ema(mean: float, value: float, count: float, period: float) -> float:
+    """Return an exponential moving average after its `count`-th value."""
+    return smoothed(mean, value, count, period, 2.0 / (period + 1.0))
+
+
+@inlined
+def next_rma(mean: float, value: float, count: float, period: float) -> float:
+    """Return Wilder's moving average after its `count`-th value."""
+    return smoothed(mean, value, count, period, 1.0 / period)
+
+
+@inlined
+def next_gain_and_loss(gain: float, loss: float, change: float, count: float, period: float) -> tuple[float, float]:
+    """Return the RSI's average rise and average fall after the `count`-th change."""
+    return next_rma(gain, max(0.0, change), count, period), next_rma(loss, max(0.0, -change), count, period)
+
+
+@inlined
+def rsi(gain: float, loss: float) -> float:
+    """Return the relative strength index, 0 to 100; 50 if prices have not moved."""
+    total = gain + loss
+    return 100.0 * (gain / total) if total > 0.0 else 50.0
+
+
+@inlined
+def true_range(high: float, low: float, close_before: float) -> float:
+    """Return a bar's range, extended to the previous close."""
+    return max(high, close_before) - min(low, close_before)
+
+
+@inlined
 def close_bar(c: Closed, high: float, low: float, close: float, settings: Settings) -> Closed:
-    """Update the indicators with one closed bar."""
+    """Update the indicators with one closed bar. The first has no true range; until the second, its range stands in."""
     if c.bars == 0.0:
         return Closed(
             1.0, close, c.move, close, close, c.gain, c.loss, high - low, c.variance, close, close, close, 0.0
         )
     change = close - c.close
-    up = max(0.0, change)
-    down = -change if change < 0.0 else 0.0
-    length = min(settings.rsi_bars, c.bars)
-    true_range = max(high, c.close) - min(low, c.close)
+    gain, loss = next_gain_and_loss(c.gain, c.loss, change, c.bars, settings.rsi_bars)
     move = change / c.close
     decay = settings.decay if c.bars > 1.0 else 0.0
     is_new_window = int(c.bars) % ANCHOR_BARS == 0
@@ -52,11 +77,11 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
         c.bars + 1.0,
         close,
         move,
-        c.ema_fast + settings.alpha_fast * (close - c.ema_fast),
-        c.ema_slow + settings.alpha_slow * (close - c.ema_slow),
-        c.gain + (up - c.gain) / length,
-        c.loss + (down - c.loss) / length,
-        c.atr + (true_range - c.atr) / min(settings.atr_bars, c.bars + 1.0),
+        next_ema(c.ema_fast, close, c.bars + 1.0, settings.fast_bars),
+        next_ema(c.ema_slow, close, c.bars + 1.0, settings.slow_bars),
+        gain,
+        loss,
+        next_rma(c.atr if c.bars > 1.0 else 0.0, true_range(high, low, c.close), c.bars, settings.atr_bars),
         decay * c.variance + (1.0 - decay) * move * move,
         max(c.peak, close),
         close if is_new_window else c.anchor,
@@ -75,78 +100,18 @@ def learn(rows: Floats, k: int, bars: Floats, settings: Floats) -> None:
     store_row(rows, k, Row(row.price, 0.0, closed, row.forming))
 
 
-@kernel
-def step_part(row: Row, bucket: float, is_last: bool, prices: tuple[float, float, float], settings: Settings) -> Row:  # noqa: FBT001
-    """Apply a shorter bar's high, low and close. The book's bar closes with its last part, or else with a later one."""
-    (high, low, close), g, closed, closes = prices, row.forming, row.closed, 0.0
-    is_forming = g.open > 0.0
-    if bucket < g.bucket or (bucket == g.bucket and not is_forming):
-        return Row(close, 0.0, closed, g)
-    if bucket == g.bucket:
-        high, low = max(g.high, high), min(g.low, low)
-    elif is_forming:
-        closed, closes = close_bar(closed, g.high, g.low, row.price, settings), 1.0
-    if is_last:
-        closed, closes = close_bar(closed, high, low, close, settings), 1.0
-    return Row(close, closes, closed, Forming(FROM_SHORTER_BARS, bucket, 0.0 if is_last else close, high, low))
-
-
-@inlined
-def bucket_of(at: int, interval_ns: int, last: float) -> float:
-    """Return `at // interval_ns`. That is mostly `last` or the next, and comparing is cheaper than dividing."""
-    since = at - int(last) * interval_ns
-    if 0 <= since < 2 * interval_ns:
-        return last if since < interval_ns else last + 1.0
-    return float(at // interval_ns)
-
-
-@inlined
-def step_bar(row: Row, number: int, high: float, low: float, close: float, length_ns: int, settings: Settings) -> Row:
-    """Apply a bar. One of the book's own length updates the indicators. So do shorter ones, if nothing better does.
-
-    Any other bar only updates the price. Duplicate and late bars are ignored.
-    """
-    interval_ns, g = int(settings.interval_ns), row.forming
-    bucket = bucket_of(number, interval_ns, g.bucket)
-    if length_ns != interval_ns:
-        if g.feed > FROM_SHORTER_BARS or interval_ns % length_ns:
-            return Row(close, 0.0, row.closed, g)
-        return step_part(row, bucket, (number + length_ns) % interval_ns == 0, (high, low, close), settings)
-    last = g.bucket if g.feed == FROM_BARS or (g.feed == FROM_SHORTER_BARS and g.open == 0.0) else -1.0
-    if bucket <= last:
-        return Row(row.price, 0.0, row.closed, Forming(FROM_BARS, last, g.open, g.high, g.low))
-    forming = Forming(FROM_BARS, bucket, g.open, g.high, g.low)
-    return Row(close, 1.0, close_bar(row.closed, high, low, close, settings), forming)
-
-
-@inlined
-def step_price(row: Row, price: float, feed: float, occurred_at: int, settings: Settings) -> Row:
-    """Apply the price of a trade or a quote.
-
-    Without a feed of bars, trades build them; without trades, the midpoints of quotes do. A price in a later bucket
-    closes the bar that is forming.
-    """
-    g = row.forming
-    if g.feed > feed:
-        return Row(price, 0.0, row.closed, g)
-    last = g.bucket if g.feed == feed else -1.0
-    bucket = bucket_of(occurred_at, int(settings.interval_ns), g.bucket)
-    if last >= 0.0 and bucket <= last:
-        return Row(price, 0.0, row.closed, Forming(feed, last, g.open, max(g.high, price), min(g.low, price)))
-    forming = Forming(feed, bucket, price, price, price)
-    if last < 0.0:
-        return Row(price, 0.0, row.closed, forming)
-    return Row(price, 1.0, close_bar(row.closed, g.high, g.low, row.price, settings), forming)
-
-
 @inlined
 def step(row: Row, kind: int, number: int, occurred_at: int, values: Floats, i: int, settings: Settings) -> Row:
-    """Apply the market event whose values are in row `i`."""
-    if kind == BAR:
-        return step_bar(row, number, values[i, 1], values[i, 2], values[i, 3], int(values[i, 5]), settings)
-    is_trade = kind == TRADE
-    price = values[i, 0] if is_trade else 0.5 * (values[i, 0] + values[i, 1])
-    return step_price(row, price, FROM_TRADES if is_trade else FROM_QUOTES, occurred_at, settings)
+    """Apply the market event whose values are in row `i`. It sets the price, unless it is a repeated or late bar."""
+    g, closed, bar_s = row.forming, row.closed, int(settings.bar_s)
+    latest, closes_earlier, closes_latest = build_bar(g, kind, number, occurred_at, values, i, bar_s)
+    if closes_earlier:
+        closed = close_bar(closed, g.high, g.low, g.close, settings)
+    if closes_latest:
+        closed = close_bar(closed, latest.high, latest.low, latest.close, settings)
+    elif kind == BAR and values[i, 5] == bar_s * NS_PER_S:
+        return Row(row.price, 0.0, closed, latest)
+    return Row(price_of(kind, values, i), 1.0 if closes_earlier or closes_latest else 0.0, closed, latest)
 
 
 @inlined
@@ -155,13 +120,6 @@ def ema_side(bars: float, ema_fast: float, ema_slow: float, bars_needed: int) ->
     if bars < bars_needed or ema_fast == ema_slow:
         return 0
     return 1 if ema_fast > ema_slow else -1
-
-
-@inlined
-def rsi(c: Closed) -> float:
-    """Return the relative strength index, 0 to 100; 50 if prices have not moved."""
-    total = c.gain + c.loss
-    return 100.0 * (c.gain / total) if total > 0.0 else 50.0
 
 
 @inlined
@@ -184,4 +142,4 @@ def shown(rows: Floats, k: int, before: float) -> tuple[float, float, float, flo
     """
     row = row_of(rows, k)
     c, since = row.closed, row.price / before - 1.0 if before > 0.0 else 0.0
-    return row.price, since, c.ema_fast, c.ema_slow, rsi(c), c.atr, volatility(c), drawdown(c), c.bars
+    return row.price, since, c.ema_fast, c.ema_slow, rsi(c.gain, c.loss), c.atr, volatility(c), drawdown(c), c.bars

@@ -1,4 +1,4 @@
-"""Records that the rules for market events read and return, and the array columns that store them.
+"""Records that the kernels for market events read and return, and the array columns that store them.
 
 A compiled loop keeps such a record in registers. Its fields are in the order of the columns.
 """
@@ -7,12 +7,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorum.agents.common.bars import Forming, forming_of, store_forming
 from quorum.agents.common.kernels import inlined
 from quorum.agents.frame import Floats
-
-FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 0.5, 1.0, 2.0, 3.0
-"""Source of an instrument's bars, worst first; 0 until there is one."""
-
 
 DRAWDOWN, DAILY_LOSS, FLASH_MOVE = 1, 2, 4
 """Bits of the limits that a row breaks."""
@@ -37,13 +34,9 @@ HIGHEST, DAY_START = range(2)
     ANCHOR,  # close at the start of the current window of bars
     ANCHOR_BEFORE,  # close at the start of the previous window
     USUAL_VARIANCE,  # over `features.regime_bars` closed bars
-    FEED,  # source of the bars: one of the FROM_ values, 0 if there is none yet
-    BUCKET,  # number of the forming bar, or of the last bar from the feed
-    FORM_OPEN,
-    FORM_HIGH,
-    FORM_LOW,
-) = range(20)
-COLUMNS = FORM_LOW + 1
+    FORMING,  # the first of the columns of Forming
+) = range(16)
+COLUMNS = FORMING + len(Forming._fields)
 (
     SEEN_AT,
     SEEN_KIND,
@@ -71,16 +64,6 @@ class Closed(NamedTuple):
     usual_variance: float
 
 
-class Forming(NamedTuple):
-    """The source of an instrument's bars, and the bar that is forming."""
-
-    feed: float
-    bucket: float
-    open: float
-    high: float
-    low: float
-
-
 class Row(NamedTuple):
     """An instrument's state after an event. The fields are the columns of `MarketState.rows`, in order."""
 
@@ -94,12 +77,12 @@ class Row(NamedTuple):
 class Settings(NamedTuple):
     """Settings of the indicators."""
 
-    alpha_fast: float
-    alpha_slow: float
+    fast_bars: float
+    slow_bars: float
     rsi_bars: float
     atr_bars: float
     decay: float
-    interval_ns: float
+    bar_s: float
     regime_bars: float
 
 
@@ -122,14 +105,15 @@ def row_of(rows: Floats, k: int) -> Row:
     """Read an instrument's row."""
     r = rows[k]
     closed = Closed(r[2], r[3], r[4], r[5], r[6], r[7], r[8], r[9], r[10], r[11], r[12], r[13], r[14])
-    return Row(r[0], r[1], closed, Forming(r[15], r[16], r[17], r[18], r[19]))
+    return Row(r[0], r[1], closed, forming_of(r[FORMING:]))
 
 
 @inlined
 def store_row(rows: Floats, k: int, row: Row) -> None:
     """Write an instrument's row."""
-    r, c, g = rows[k], row.closed, row.forming
+    r, c = rows[k], row.closed
     r[0], r[1] = row.price, row.closes
     r[2], r[3], r[4], r[5], r[6], r[7] = c.bars, c.close, c.move, c.ema_fast, c.ema_slow, c.gain
     r[8], r[9], r[10], r[11], r[12], r[13] = c.loss, c.atr, c.variance, c.peak, c.anchor, c.anchor_before
-    r[14], r[15], r[16], r[17], r[18], r[19] = c.usual_variance, g.feed, g.bucket, g.open, g.high, g.low
+    r[14] = c.usual_variance
+    store_forming(r[FORMING:], row.forming)

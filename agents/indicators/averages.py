@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from math import nan, sqrt
 from typing import Any, NamedTuple
 
+from quorum.agents.common import indicators
 from quorum.agents.series.define import Bar, checked_period, close, formula, indicator, single, window
+
+_next_ema, _next_rma = indicators.next_ema.plain, indicators.next_rma.plain
 
 
 def mean_of(values: Sequence[float]) -> float:
@@ -37,21 +40,26 @@ class _Smoothed(NamedTuple):
 @formula
 def ema(period: int = 20, of: Any = close) -> Any:
     """Exponential moving average, seeded with the mean of its first `period` values."""
-    return _smoothed(checked_period(period), 2.0 / (period + 1), single(of)).value
+    return _ema(checked_period(period), single(of)).value
 
 
 @formula
 def rma(period: int = 14, of: Any = close) -> Any:
     """Wilder's moving average: an EMA in which the newest value weighs 1 / `period`."""
-    return _smoothed(checked_period(period), 1.0 / period, single(of)).value
+    return _rma(checked_period(period), single(of)).value
 
 
 @indicator
-def _smoothed(
-    bar: Bar, last: _Smoothed = _Smoothed(), period: int = 1, weight: float = 1.0, of: float = close
-) -> _Smoothed:
+def _ema(bar: Bar, last: _Smoothed = _Smoothed(), period: int = 1, of: float = close) -> _Smoothed:
     bars = last.bars + 1.0
-    mean = last.mean + (of - last.mean) * (1.0 / bars if bars <= period else weight)
+    mean = _next_ema(last.mean, of, bars, period)
+    return _Smoothed(mean if bars >= period else nan, mean, bars)
+
+
+@indicator
+def _rma(bar: Bar, last: _Smoothed = _Smoothed(), period: int = 1, of: float = close) -> _Smoothed:
+    bars = last.bars + 1.0
+    mean = _next_rma(last.mean, of, bars, period)
     return _Smoothed(mean if bars >= period else nan, mean, bars)
 
 

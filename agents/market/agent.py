@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import numpy as np
 
 from quorum.agents.common.indicators import learn
-from quorum.agents.common.records import BARS, BUCKET, CLOSED, COLUMNS, PRICE, Settings
+from quorum.agents.common.records import BARS, CLOSED, COLUMNS, PRICE, Settings
 from quorum.agents.frame import QUOTE, Floats, Frame
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.market import IngestionState, MarketState, Quote, Tone, bars_needed
@@ -36,7 +36,8 @@ class Market(Agent[MarketState]):
         n, text = len(view.instruments), view.book.text
         seen = np.zeros((n, 5), np.int64)
         super().__init__(
-            view, MarketState(rows=_unseen(n), seen=seen, quotes=[None] * n, ingestion=IngestionState(seen={}))
+            view,
+            MarketState(rows=np.zeros((n, COLUMNS)), seen=seen, quotes=[None] * n, ingestion=IngestionState(seen={})),
         )
         self.settings = _settings(view.book.features)
         self.sources = frozenset(source.casefold() for source in text.sources)
@@ -50,9 +51,7 @@ class Market(Agent[MarketState]):
     def adapt(self, before: Book) -> None:
         """Keep the prices, but reset the indicators if the bar length has changed."""
         if before.features.bar_s != self.book.features.bar_s:
-            prices = self.state.rows[:, PRICE].copy()
-            self.state.rows[:] = _unseen(len(prices))
-            self.state.rows[:, PRICE] = prices
+            self.state.rows[:, PRICE + 1 :] = 0.0
 
     def note_rows(self, frame: Frame, lo: int, hi: int) -> None:
         """Record the ids of the last events in rows [lo, hi), which have been applied, and the last quotes."""
@@ -105,22 +104,15 @@ class Market(Agent[MarketState]):
         return max(0, bars_needed(self.book) - int(self.state.rows[:, BARS].min()))
 
 
-def _unseen(count: int) -> Floats:
-    """Return the initial rows of `count` instruments."""
-    rows = np.zeros((count, COLUMNS))
-    rows[:, BUCKET] = -1.0
-    return rows
-
-
 def _settings(settings: FeatureSettings) -> Floats:
     return np.array(
         Settings(
-            alpha_fast=2.0 / (settings.ema_fast + 1),
-            alpha_slow=2.0 / (settings.ema_slow + 1),
+            fast_bars=settings.ema_fast,
+            slow_bars=settings.ema_slow,
             rsi_bars=settings.rsi,
             atr_bars=settings.atr,
             decay=settings.volatility_decay,
-            interval_ns=settings.bar_s * NS_PER_S,
+            bar_s=settings.bar_s,
             regime_bars=settings.regime_bars,
         ),
         np.float64,

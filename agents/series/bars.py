@@ -10,10 +10,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from quorum.agents.common.bars import Forming, build_bar, forming_of, store_forming
 from quorum.agents.common.kernels import inlined, kernel
-from quorum.agents.common.records import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES
-from quorum.agents.frame import BAR, TRADE, Columns, Floats
-from quorum.schemas.base import NS_PER_S
+from quorum.agents.frame import Columns, Floats
 
 (
     OPEN,
@@ -31,10 +30,8 @@ from quorum.schemas.base import NS_PER_S
     WIDTH,
 ) = range(13)
 """Columns of a table of closed bars."""
-IS_OPEN, DONE_UNTIL, FEED, FORMING_WIDTH = range(TIME + 1, TIME + 5)
-"""Further columns of a forming bar: whether it has a price, the time in s up to which bars are done, their source."""
-LATE_BAR_S = 60
-"""Trades take over from a feed of bars once two bars are missing and this time has passed, so exits keep working."""
+IS_OPEN, DONE_UNTIL, FORMING_WIDTH = TIME + 1, TIME + 2, len(Forming._fields)
+"""Further columns of a forming bar; see Forming."""
 WEEK_S, FIRST_MONDAY_S = 604_800, 345_600
 Prices = tuple[float, float, float, float, float]
 
@@ -85,38 +82,18 @@ def finish(forming: Floats, k: int, table: Floats, n: int, row: float, step: flo
 
 @kernel
 def from_events(frame: Columns, lo: int, hi: int, forming: Floats, bar_s: int) -> Floats:
-    """Return bars of the book's length, from the best source so far: such bars, trades, quotes, or shorter bars."""
+    """Return the bars of the book's length that rows [lo, hi) close."""
     kind, instrument, number, occurred_at, _, values = frame
     table, n = np.empty((2 * (hi - lo), WIDTH)), 0
-    silence_s = 2 * bar_s + LATE_BAR_S
     for i in range(lo, hi):
-        k, at, length = instrument[i], occurred_at[i] // NS_PER_S, 0
-        if kind[i] == BAR:
-            at, length, prices = number[i] // NS_PER_S, int(values[i, 5]) // NS_PER_S, prices_of(values, i)
-            feed = FROM_BARS if length == bar_s else FROM_SHORTER_BARS
-            if bar_s % length:
-                continue
-        else:
-            is_trade = kind[i] == TRADE
-            price = values[i, 0] if is_trade else 0.5 * (values[i, 0] + values[i, 1])
-            prices = price, price, price, price, values[i, 1] if is_trade else 0.0
-            feed = FROM_TRADES if is_trade else FROM_QUOTES
-        done = forming[k, DONE_UNTIL]
-        takes_over = feed == FROM_TRADES and forming[k, FEED] == FROM_BARS and at >= done + silence_s
-        if feed > forming[k, FEED] or takes_over:
-            forming[k, FEED], forming[k, IS_OPEN] = feed, 0.0
-        is_late = at + length <= done if feed == FROM_BARS else length > 0 and at < done
-        if feed < forming[k, FEED] or is_late:
-            continue
-        start = at if feed == FROM_BARS else at - at % bar_s
-        if forming[k, IS_OPEN] and start > forming[k, TIME]:
-            forming[k, DONE_UNTIL] = forming[k, TIME] + bar_s
+        k = instrument[i]
+        before = forming_of(forming[k])
+        latest, closes_earlier, closes_latest = build_bar(before, kind[i], number[i], occurred_at[i], values, i, bar_s)
+        if closes_earlier:
             n = finish(forming, k, table, n, float(i), float(n))
-        extend(forming, k, prices, float(start))
-        if length:
-            forming[k, DONE_UNTIL] = at + length
-            if at + length >= start + bar_s:
-                n = finish(forming, k, table, n, float(i), float(n))
+        store_forming(forming[k], latest)
+        if closes_latest:
+            n = finish(forming, k, table, n, float(i), float(n))
     return table[:n]
 
 

@@ -63,7 +63,7 @@ class EmaCross(bt.Strategy):
         self.close = self.data.close
         self.alpha_fast = 2.0 / (self.p.fast + 1.0)
         self.alpha_slow = 2.0 / (self.p.slow + 1.0)
-        self.warm_up = self.p.slow
+        self.fast_bars, self.warm_up = self.p.fast, self.p.slow
         self.bars = 0
         self.fast = self.slow = 0.0
         self.is_long: bool | None = None
@@ -72,11 +72,8 @@ class EmaCross(bt.Strategy):
         """Flip the position when the averages cross."""
         close = self.close[0]
         self.bars += 1
-        if self.bars == 1:
-            self.fast = self.slow = close
-        else:
-            self.fast = self.alpha_fast * close + (1.0 - self.alpha_fast) * self.fast
-            self.slow = self.alpha_slow * close + (1.0 - self.alpha_slow) * self.slow
+        self.fast += (close - self.fast) * (self.alpha_fast if self.bars > self.fast_bars else 1.0 / self.bars)
+        self.slow += (close - self.slow) * (self.alpha_slow if self.bars > self.warm_up else 1.0 / self.bars)
         if self.bars < self.warm_up:
             return
         if self.fast > self.slow and self.is_long is not True:

@@ -21,7 +21,17 @@ from nautilus_trader.model.instruments import CryptoPerpetual
 from nautilus_trader.model.objects import Money, Price, Quantity
 from nautilus_trader.persistence.wranglers import BarDataWrangler
 from nautilus_trader.trading.strategy import Strategy
-from peer import QUANTITY, STARTING_CASH, TAKER_FEE, Stopwatch, parse_workload, peak_rss_mb, read_bars, write_report
+from peer import (
+    QUANTITY,
+    STARTING_CASH,
+    TAKER_FEE,
+    Stopwatch,
+    parse_workload,
+    peak_rss_mb,
+    read_bars,
+    seed_averages,
+    write_report,
+)
 
 VENUE = Venue("SIM")
 
@@ -41,6 +51,8 @@ class EmaCross(Strategy):
         super().__init__(config)
         self.fast = ExponentialMovingAverage(config.fast)
         self.slow = ExponentialMovingAverage(config.slow)
+        self.first_closes: list[float] = []
+        self.is_warm = False
         self.side: OrderSide | None = None
 
     def on_start(self) -> None:
@@ -51,8 +63,11 @@ class EmaCross(Strategy):
 
     def on_bar(self, bar: Bar) -> None:
         """Flip the position when the averages cross."""
-        if not self.slow.initialized:
-            return
+        if not self.is_warm:
+            self.first_closes.append(bar.close.as_double())
+            self.is_warm = seed_averages(self.first_closes, self.fast, self.slow)
+            if not self.is_warm:
+                return
         fast, slow = self.fast.value, self.slow.value
         if fast > slow and self.side is not OrderSide.BUY:
             self._enter(OrderSide.BUY, bar)

@@ -9,7 +9,17 @@ from typing import Self
 
 import nautilus_trader
 from nautilus_trader.core import nautilus_pyo3 as nautilus
-from peer import QUANTITY, STARTING_CASH, TAKER_FEE, Stopwatch, parse_workload, peak_rss_mb, read_bars, write_report
+from peer import (
+    QUANTITY,
+    STARTING_CASH,
+    TAKER_FEE,
+    Stopwatch,
+    parse_workload,
+    peak_rss_mb,
+    read_bars,
+    seed_averages,
+    write_report,
+)
 
 VENUE = nautilus.Venue("SIM")
 USDT = nautilus.Currency.from_str("USDT")
@@ -27,6 +37,8 @@ class EmaCross(nautilus.Strategy):
         super().__init__()
         self.fast = nautilus.ExponentialMovingAverage(fast)
         self.slow = nautilus.ExponentialMovingAverage(slow)
+        self.first_closes: list[float] = []
+        self.is_warm = False
         self.side: nautilus.OrderSide | None = None
         self.orders = 0
 
@@ -38,8 +50,11 @@ class EmaCross(nautilus.Strategy):
         close = bar.close.as_double()
         self.fast.update_raw(close)
         self.slow.update_raw(close)
-        if not self.slow.initialized:
-            return
+        if not self.is_warm:
+            self.first_closes.append(close)
+            self.is_warm = seed_averages(self.first_closes, self.fast, self.slow)
+            if not self.is_warm:
+                return
         fast, slow = self.fast.value, self.slow.value
         if fast > slow and self.side != nautilus.OrderSide.BUY:
             self._enter(nautilus.OrderSide.BUY)

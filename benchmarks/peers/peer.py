@@ -8,7 +8,7 @@ import argparse
 import json
 import time
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -135,6 +135,16 @@ def write_report(
     text = json.dumps(report, indent=2)
     out_json.write_text(text + "\n")
     print(text)
+
+
+def seed_averages(closes: list[float], *averages: Any) -> bool:  # noqa: ANN401 - NautilusTrader's, of two versions
+    """Start each EMA from the mean of its first closes, as TA-Lib does. Return whether all have started."""
+    for average in averages:
+        if average.period == len(closes):
+            average.reset()
+            for _ in closes:
+                average.update_raw(sum(closes) / len(closes))
+    return all(average.period <= len(closes) for average in averages)
 
 
 def peak_rss_mb() -> int:

@@ -15,12 +15,12 @@ def _main() -> None:
     load = watch.lap()
     alpha_fast = 2.0 / (workload.fast + 1.0)
     alpha_slow = 2.0 / (workload.slow + 1.0)
-    fast = slow = closes[0]
+    fast_bars, slow_bars = workload.fast, workload.slow
+    fast = slow = 0.0
     cash, position, orders = float(STARTING_CASH), 0.0, 0
     for bar, close in enumerate(closes, start=1):
-        if bar > 1:
-            fast = alpha_fast * close + (1.0 - alpha_fast) * fast
-            slow = alpha_slow * close + (1.0 - alpha_slow) * slow
+        fast += (close - fast) * (alpha_fast if bar > fast_bars else 1.0 / bar)
+        slow += (close - slow) * (alpha_slow if bar > slow_bars else 1.0 / bar)
         if bar < workload.slow or fast == slow:
             continue
         target = QUANTITY if fast > slow else -QUANTITY

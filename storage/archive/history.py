@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from hashlib import sha256
 
 import numpy as np
 from msgspec.structs import replace
 
-from quorum import formats
+from quorum import formats, jit
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
+from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import bars_until_warm, learned
 from quorum.agents.state.market import bars_needed
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -33,9 +32,6 @@ CLOSED_NS = 4 * NS_PER_DAY
 ROUND_THE_CLOCK = 365
 SHORT_GAP = 5
 """Number of bars that may always be missing between history and the start of an own rule."""
-SHORTER = -1
-SOURCES = BAR, TRADE, QUOTE, SHORTER
-"""What bars are built from, best first: kinds of rows, and shorter bars."""
 Bars = dict[int, tuple[float, float, float]]
 """High, low and close by bar number."""
 
@@ -95,37 +91,11 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
 
 
 def bars_in(source: Archive, interval_ns: int) -> list[Bars]:
-    """Return each instrument's closed bars, from the best of the sources that it has."""
-    kinds: dict[int, list[Bars]] = {kind: [{} for _ in source.instruments] for kind in SOURCES}
+    """Return each instrument's closed bars, as a book that ran on this data would have built them."""
+    found: list[Bars] = [{} for _ in source.instruments]
+    forming, bar_s, rows = np.zeros((len(found), b.FORMING_WIDTH)), interval_ns // NS_PER_S, 0
     for frame in source.frames():
-        for kind, k, number, prices in _prices(frame, interval_ns):
-            known = kinds[kind][k]
-            starts = np.flatnonzero(np.diff(number, prepend=-1))
-            highs, lows = np.maximum.reduceat(prices[:, 0], starts), np.minimum.reduceat(prices[:, 1], starts)
-            closes = prices[np.append(starts[1:], len(number)) - 1, 2]
-            for n, high, low, close in zip(
-                number[starts].tolist(), *map(np.ndarray.tolist, (highs, lows, closes)), strict=True
-            ):
-                before = known.get(n, (high, low, close))
-                known[n] = max(before[0], high), min(before[1], low), close
-    for forming in (bars for kind in SOURCES[1:] for bars in kinds[kind] if bars):
-        del forming[max(forming)]
-    return [next(filter(None, sources), {}) for sources in zip(*kinds.values(), strict=True)]
-
-
-def _prices(frame: Frame, interval_ns: int) -> Iterator[tuple[int, int, Ints, Floats]]:
-    """Yield kind, instrument, bar numbers, and high, low and last prices of the rows from which bars are built."""
-    for kind in SOURCES:
-        is_bar = kind in (BAR, SHORTER)
-        for k in range(len(frame.instruments)):
-            selected = (frame.kind == (BAR if is_bar else kind)) & (frame.instrument == k)
-            if kind == BAR:
-                selected &= frame.values[:, 5] == interval_ns
-            elif kind == SHORTER:
-                selected &= (frame.values[:, 5] < interval_ns) & (interval_ns % np.maximum(frame.values[:, 5], 1) == 0)
-            if selected.any():
-                values = frame.values[selected]
-                middle = 0.5 * (values[:, :1] + values[:, 1:2])
-                prices = values[:, 1:4] if is_bar else np.repeat(values[:, :1] if kind == TRADE else middle, 3, axis=1)
-                at = frame.number[selected] if is_bar else frame.occurred_at[selected]
-                yield kind, k, at // interval_ns, prices
+        jit.expect(rows := rows + len(frame))
+        for bar in b.from_events(frame.columns, 0, len(frame), forming, bar_s).tolist():
+            found[int(bar[b.INSTRUMENT])][int(bar[b.TIME]) // bar_s] = bar[b.HIGH], bar[b.LOW], bar[b.CLOSE]
+    return found

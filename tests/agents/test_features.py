@@ -18,15 +18,21 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum.agents import indicators as ta
 from quorum.agents.common import records as f
-from quorum.agents.common.indicators import drawdown, rsi, volatility
-from quorum.agents.common.records import FROM_BARS, FROM_TRADES, Closed, Forming, Row, row_of
+from quorum.agents.common.bars import FROM_BARS, FROM_TRADES
+from quorum.agents.common.indicators import drawdown, volatility
+from quorum.agents.common.indicators import rsi as rsi_of
+from quorum.agents.common.records import Closed, Row, row_of
 from quorum.agents.common.snapshot import Moves, pack
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats
 from quorum.agents.market.agent import MAX_TEXTS
 from quorum.agents.market.agent import Market as MarketAgent
 from quorum.agents.market.ingestion import window_move_pct
+from quorum.agents.series.bars import closed_bars
+from quorum.agents.series.evaluate import SHOWN, Interpreter
+from quorum.agents.series.graph import table_graph
 from quorum.agents.state.view import View
 from quorum.agents.voting.questions import _price_part
 from quorum.schemas.base import NS_PER_S, Event
@@ -35,7 +41,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import NewsVetted
 from tests.agents.builders import BTC, ETH, T0, at, bar, make_book, quote, trade, tweet
-from tests.agents.markets import frame_of
+from tests.agents.markets import Market, frame_of
 from tests.agents.scene import Scene
 
 ROOT = Path(__file__).parents[2]
@@ -68,9 +74,13 @@ def closed(row: Floats) -> Closed:
     return row_of(row[np.newaxis], 0).closed
 
 
+def rsi(c: Closed) -> float:
+    return rsi_of(c.gain, c.loss)
+
+
 def indicators(row: Floats) -> Floats:
     """Return the indicators of a row, without the columns that build bars."""
-    return row[f.BARS : f.FEED]
+    return row[f.BARS : f.FORMING]
 
 
 def bar_events(history: Bars) -> list[Event]:
@@ -78,8 +88,8 @@ def bar_events(history: Bars) -> list[Event]:
 
 
 def ema(closes: list[float], n: int) -> float:
-    value = closes[0]
-    for close in closes[1:]:
+    value = sum(closes[:n]) / len(closes[:n])
+    for close in closes[n:]:
         value = 2.0 / (n + 1) * close + (1.0 - 2.0 / (n + 1)) * value
     return value
 
@@ -93,10 +103,10 @@ def wilder(values: list[float], n: int) -> float:
 
 
 def true_ranges(history: Bars) -> list[float]:
-    first = history[0][0] - history[0][1]
-    return [first] + [
+    """Return the true range of each bar after the first; for a single bar, its range."""
+    return [
         max(high - low, abs(high - before), abs(low - before)) for (_, _, before), (high, low, _) in pairwise(history)
-    ]
+    ] or [history[0][0] - history[0][1]]
 
 
 @pytest.mark.slow
@@ -159,6 +169,22 @@ def test_a_flat_market_has_neutral_indicators() -> None:
     assert (rsi(closed(row)), volatility(closed(row)), drawdown(closed(row)), row[f.ATR]) == (50.0, 0.0, 0.0, 0.0)
 
 
+@pytest.mark.parametrize("kinds", [(0,), (1,), (2,), (0, 1, 2)])
+def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int, ...]) -> None:
+    market = Market(seed=5, instruments=1, rows=400, kinds=kinds, roughness=3)
+    frame, desk = market.frame(), Desk(replace(market.book(models=0), features=BOOK.features))
+    series = {"fast": ta.ema(FAST), "slow": ta.ema(SLOW), "rsi": ta.rsi(RSI), "atr": ta.atr(ATR)}
+    graph = table_graph(series, frame.instruments, 60)
+    built = closed_bars(frame.columns, 0, len(frame), graph.nothing_forming(), graph.timeframes, in_step=False)
+    of_rule, of_book = Interpreter(graph)(built, graph.initial()).table[:, SHOWN:].tolist(), {}
+    for i in range(len(frame)):
+        desk.apply_row(frame, i, i + 1)
+        c = closed(desk.market.state.rows[0])
+        of_book[int(c.bars)] = [c.ema_fast, c.ema_slow, rsi(c), c.atr]
+    assert max(of_book) == len(of_rule) > 3 * ATR
+    assert all(values == of_rule[count - 1] for count, values in of_book.items() if count > ATR)
+
+
 # Feeds
 
 
@@ -199,9 +225,14 @@ def test_bars_take_precedence_over_trades_and_trades_over_quotes() -> None:
     quotes = [quote(0.1, 99.0, 101.0, 1), quote(1.1, 99.0, 101.0, 2)]
     trades = [trade(1.2, 100.0, 1), trade(2.1, 105.0, 2)]
     row = row_after(*quotes, *trades, quote(9.0, 1.0, 1.0, 3))
-    assert (row[f.BARS], row[f.CLOSE], row[f.FEED]) == (2.0, 100.0, FROM_TRADES)
-    row = row_after(*quotes, *trades, bar(3, 107.0), trade(30.0, 1.0, 3), quote(40.0, 1.0, 1.0, 3))
-    assert (row[f.BARS], row[f.CLOSE], row[f.FEED]) == (3.0, 107.0, FROM_BARS)
+    assert (row[f.BARS], row[f.CLOSE], row[-1]) == (2.0, 100.0, FROM_TRADES)
+    row = row_after(*quotes, *trades, bar(3, 107.0), trade(4.0, 1.0, 3), trade(5.5, 1.0, 4), quote(40.0, 1.0, 1.0, 3))
+    assert (row[f.BARS], row[f.CLOSE], row[-1]) == (3.0, 107.0, FROM_BARS)
+
+
+def test_trades_take_over_from_a_silent_feed_of_bars() -> None:
+    row = row_after(bar(3, 107.0), trade(6.5, 90.0, 1), quote(6.9, 1.0, 1.0, 1), trade(7.5, 80.0, 2))
+    assert (row[f.BARS], row[f.CLOSE], row[-1]) == (2.0, 90.0, FROM_TRADES)
 
 
 def test_bars_of_another_interval_only_update_the_price() -> None:
@@ -325,9 +356,8 @@ def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
 
 
 def test_feature_columns_match_the_field_order_of_their_records() -> None:
-    flat = [*Row._fields[:2], *Closed._fields, *Forming._fields]
-    other = {"closes": f.CLOSED, "move": f.RETURN, "open": f.FORM_OPEN, "high": f.FORM_HIGH, "low": f.FORM_LOW}
-    assert [other[name] if name in other else getattr(f, name.upper()) for name in flat] == list(range(f.COLUMNS))
+    flat, other = [*Row._fields[:2], *Closed._fields, "forming"], {"closes": f.CLOSED, "move": f.RETURN}
+    assert [other[name] if name in other else getattr(f, name.upper()) for name in flat] == list(range(f.FORMING + 1))
 
 
 # Compiled or not
@@ -459,7 +489,7 @@ def test_imported_history_gives_the_same_indicators_as_live_bars(past: Bars, lat
     """Importing history sets neither the price nor the feed that builds later bars."""
     history = history_of(past)
     row = row_after(history)
-    assert row[f.PRICE] == row[f.FEED] == 0.0
+    assert row[f.PRICE] == row[-1] == 0.0
     both = bar_events(past + later)
     assert (indicators(row_after(history, *both[len(past) :])) == indicators(row_after(*both))).all()
 

@@ -12,7 +12,6 @@ import numpy as np
 import pytest
 
 from quorum import jit
-from quorum.agents.common.indicators import bucket_of
 from quorum.agents.common.kernels import Specialized, in_place, inlined, kernel
 from quorum.agents.frame import Floats, Frame, Ints
 from quorum.schemas.errors import QuorumError
@@ -136,7 +135,3 @@ def test_a_specialized_kernel_reads_a_frame_that_was_built_from_any_arrays() -> 
         for values in layouts:
             frame = Frame(("BTC",), times, times, times, times, times, values)
             assert second.call(frame.values) == values[1, 0]
-
-
-def test_the_bucket_does_not_depend_on_the_last_one() -> None:
-    assert all(bucket_of(at, 7, float(last)) == at // 7 for at in range(50) for last in range(-1, 9))

@@ -27,7 +27,7 @@ NOW = DAY + 300 * NS_PER_MIN
 
 
 def indicators(desk: Desk) -> np.ndarray:
-    return np.asarray(desk.market.state.rows[:, f.BARS : f.FEED])
+    return np.asarray(desk.market.state.rows[:, f.BARS : f.FORMING])
 
 
 def seen(root: Path, start_ns: int) -> Desk:

@@ -1,10 +1,10 @@
 """Check that a position the strategy still calls for is proposed again as soon as nothing prevents it.
 
 The expected side follows from the documentation: the rule is long while the fast average of the closes is above the
-slow one (weights of 2 / (n + 1) from the first close, valid after `ema_slow` bars), a vote is valid for `bias_ttl_min`,
-and the table of modes combines the two. Averages that differ by less than rounding count as no signal. A call is
-answered by a proposal that is not refused; after a refusal, or an entry canceled before it filled, a new proposal must
-follow. Only instruments whose market data are all bars are checked.
+slow one (the mean of n closes, then weights of 2 / (n + 1); valid after `ema_slow` bars), a vote is valid for
+`bias_ttl_min`, and the table of modes combines the two. Averages that differ by less than rounding count as no signal.
+A call is answered by a proposal that is not refused; after a refusal, or an entry canceled before it filled, a new
+proposal must follow. Only instruments whose market data are all bars are checked.
 """
 
 from __future__ import annotations
@@ -142,11 +142,10 @@ class Intents:
 
     def _average(self, close: float, call: Call) -> None:
         settings = self._book.features
-        if not call.bars:
-            call.fast = call.slow = close
         call.bars += 1
-        call.fast += 2 / (settings.ema_fast + 1) * (close - call.fast)
-        call.slow += 2 / (settings.ema_slow + 1) * (close - call.slow)
+        fast, slow = (1 / call.bars if call.bars <= n else 2 / (n + 1) for n in (settings.ema_fast, settings.ema_slow))
+        call.fast += fast * (close - call.fast)
+        call.slow += slow * (close - call.slow)
         if call.bars >= settings.ema_slow:
             gap = (call.fast - call.slow) / close
             call.rule = 0 if abs(gap) < ROUNDING else 1 if gap > 0 else -1

@@ -45,6 +45,11 @@ def test_trades_take_over_while_the_feed_of_bars_is_silent() -> None:
     assert [(each[b.TIME], each[b.CLOSE]) for each in closed(events, 60)] == [(0, 1), (4, 40), (5, 50), (6, 6)]
 
 
+def test_a_feed_of_bars_that_lags_behind_the_trades_does_not_interrupt_them() -> None:
+    events = [each for n in range(5, 10) for each in (trade(n + 0.5, 10 * n, n), bar(n - 4, 1))]
+    assert [each[b.CLOSE] for each in closed(events[:1] + events[2:], 60)] == [50, 60, 70, 80]
+
+
 def test_a_week_closes_on_sunday_night() -> None:
     days = [bar(1440 * day, day, interval_s=86_400) for day in range(1, 10)]
     assert closed(days, 86_400, b.WEEK_S) == [(1, 7, 1, 7, 7, 0, 0, 6)]
@@ -73,4 +78,4 @@ def test_longer_bars_are_the_same_for_a_timeframe_for_the_book_and_for_its_featu
         from_parts.apply(event)
     for _, high, low, close, _, start, _, _ in expected:
         from_bars.apply(bar(start + 5, close, high, low, interval_s=300))
-    assert (from_parts.market.state.rows[0, : f.FEED] == from_bars.market.state.rows[0, : f.FEED]).all()
+    assert (from_parts.market.state.rows[0, : f.FORMING] == from_bars.market.state.rows[0, : f.FORMING]).all()

@@ -1,0 +1,97 @@
+"""Builds bars of the book's length from market events. The book's indicators and a rule's both get their bars here.
+
+Bars come from the best source so far: bars of that length, trades, the midpoints of quotes, or shorter bars. A bar
+closes at the event that proves it complete, never earlier.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from quorum.agents.common.kernels import inlined
+from quorum.agents.frame import BAR, TRADE, Floats
+from quorum.schemas.base import NS_PER_S
+
+FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 0.5, 1.0, 2.0, 3.0
+"""Sources of bars, worst first."""
+LATE_BAR_S = 60
+"""Trades take over from a feed of bars once two bars are missing and this time has passed, so exits keep working."""
+
+
+class Forming(NamedTuple):
+    """An instrument's latest bar, and where its bars come from. All fields are 0 before the first event."""
+
+    open: float
+    high: float
+    low: float
+    close: float
+    volume: float
+    time: float
+    """When the bar opened, in s."""
+    is_open: float
+    done_until: float
+    """Time in s up to which bars, or their parts, have been counted."""
+    feed: float
+
+
+@inlined
+def forming_of(r: Floats) -> Forming:
+    """Read a forming bar from the start of an array."""
+    return Forming(r[0], r[1], r[2], r[3], r[4], r[5], r[6], r[7], r[8])
+
+
+@inlined
+def store_forming(r: Floats, g: Forming) -> None:
+    """Write a forming bar to the start of an array."""
+    r[0], r[1], r[2], r[3], r[4], r[5], r[6], r[7], r[8] = g
+
+
+@inlined
+def price_of(kind: int, values: Floats, i: int) -> float:
+    """Return a bar's close, a trade's price, or the midpoint of a quote."""
+    return values[i, 3] if kind == BAR else values[i, 0] if kind == TRADE else 0.5 * (values[i, 0] + values[i, 1])
+
+
+@inlined
+def build_bar(
+    g: Forming, kind: int, number: int, occurred_at: int, values: Floats, i: int, bar_s: int
+) -> tuple[Forming, bool, bool]:
+    """Add the market event whose values are in row `i`.
+
+    Returns the latest bar, whether the event closes the bar `g` by starting a later one, and whether it closes the
+    latest bar.
+    """
+    if kind == BAR:
+        return _add_bar(g, number // NS_PER_S, int(values[i, 5]) // NS_PER_S, values, i, bar_s)
+    price = price_of(kind, values, i)
+    feed, volume = (FROM_TRADES, values[i, 1]) if kind == TRADE else (FROM_QUOTES, 0.0)
+    is_open = feed == g.feed and g.is_open != 0.0
+    if is_open and occurred_at < (int(g.time) + bar_s) * NS_PER_S:
+        high, low = max(g.high, price), min(g.low, price)
+        return Forming(g.open, high, low, price, g.volume + volume, g.time, 1.0, g.done_until, feed), False, False
+    at = occurred_at // NS_PER_S
+    if feed < g.feed and not (feed == FROM_TRADES and at >= g.done_until + 2 * bar_s + LATE_BAR_S):
+        return g, False, False
+    done_until = g.time + bar_s if is_open else g.done_until
+    return Forming(price, price, price, price, volume, float(at - at % bar_s), 1.0, done_until, feed), is_open, False
+
+
+@inlined
+def _add_bar(g: Forming, at: int, length_s: int, values: Floats, i: int, bar_s: int) -> tuple[Forming, bool, bool]:
+    """Add a bar that opened at `at`. One that is repeated, late, or no whole part of the book's length is ignored."""
+    first, high, low, close, volume = values[i, 0], values[i, 1], values[i, 2], values[i, 3], values[i, 4]
+    end = float(at + length_s)
+    if length_s == bar_s:
+        if end > g.done_until:
+            return Forming(first, high, low, close, volume, float(at), 0.0, end, FROM_BARS), False, True
+        if end == g.done_until:  # ticks or parts have just built it, and the next will come from this feed
+            return Forming(g.open, g.high, g.low, g.close, g.volume, g.time, 0.0, end, FROM_BARS), False, False
+        return g, False, False
+    if g.feed > FROM_SHORTER_BARS or bar_s % length_s or at < g.done_until:
+        return g, False, False
+    start = float(at - at % bar_s)
+    is_later, is_last = g.is_open != 0.0 and start > g.time, end >= start + bar_s
+    if g.is_open and not is_later:
+        first, high, low, volume = g.open, max(g.high, high), min(g.low, low), g.volume + volume
+    latest = Forming(first, high, low, close, volume, start, 0.0 if is_last else 1.0, end, FROM_SHORTER_BARS)
+    return latest, is_later, is_last

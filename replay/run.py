@@ -30,23 +30,18 @@ from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.reports.measures import caveats
-from quorum.reports.measures.cautions import cautions
-from quorum.reports.measures.markets.unmodeled import unmodeled
 from quorum.reports.measures.prices import PriceSampler
-from quorum.reports.measures.standstill import TradingWatch
-from quorum.reports.measures.trades import iso
-from quorum.reports.pages.deciders import decided_by, of_failures
+from quorum.reports.measures.watch import TradingWatch
 from quorum.reports.pages.outputs import finish, write_summary
-from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, days, priced_of, trial_of_run
+from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
-from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import failure_of
 from quorum.storage.archive.sources import Archive, archived_inputs, open_archive
 from quorum.storage.log import DecisionLog, NoLog, open_log
-from quorum.storage.rundir import BOOK, LOG, Prices, new_run
+from quorum.storage.rundir import BOOK, LOG, new_run
 from quorum.storage.trials import record_trials
 from quorum.strategies.model import predictor_of
 
@@ -76,7 +71,7 @@ class Run:
     def cautions(self) -> list[str]:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
-        reasons = cautions(self.book, self._source, has_record=recorded)
+        reasons = caveats.cautions(self.book, self._source, has_record=recorded)
         idle = [f"this book will not trade: {each}" for each in reasons]
         return [*idle, *self._overruled, *caveats.of_intervals(self.book)]
 
@@ -124,11 +119,8 @@ class Run:
 
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
         began = self._clock_s()
-        settings, source, predictor = (
-            self.settings,
-            self._source,
-            predictor_of(self.book),
-        )  # may fail, so before writing
+        settings, source = self.settings, self._source
+        predictor = predictor_of(self.book)  # may fail, so before writing
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
         watch, prices = TradingWatch(), PriceSampler(self.book)
@@ -152,25 +144,20 @@ class Run:
             raise
         finally:
             log_sha256 = log.close()
+        facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
+        facts["timing"] = timing(engine.seq, self._clock_s() - began, self._compiled_s())
         if isinstance(log, NoLog):
-            summary = self._unlogged(engine, gateway, log, watch, prices.prices(), self._timing(engine, began))
+            if log.started_at is None:
+                raise ArchiveError(f"{settings.out}: {NO_EVENT}")
+            summary = unlogged(
+                self.book, log, watch, prices.prices(), engine.now, float(engine.desk.view.equity()), facts
+            )
             write_summary(summary, out)
             return summary
         prices.write(out / "prices.parquet")
-        run_timing = self._timing(engine, began)
-        facts = {
-            "interrupted": engine.is_partial,
-            "log_sha256": log_sha256,
-            **run_facts(engine, gateway, source),
-            "timing": run_timing,
-        }
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
         return finish(out, facts, report=settings.report)
-
-    def _timing(self, engine: Engine, began: float) -> dict[str, object]:
-        """Return how long the replay took since `began`, apart from compiling."""
-        return timing(engine.seq, self._clock_s() - began, self._compiled_s())
 
     def _clock_s(self) -> float:
         """Return the time on a clock that stands still while kernels compile."""
@@ -196,51 +183,6 @@ class Run:
         raise ArchiveError(
             f"{self.settings.archive}: its bars last {found}, but features.bar_s is {bar_s};"
             " set it to the length of the bars, or a multiple of it"
-        )
-
-    def _unlogged(
-        self,
-        engine: Engine,
-        gateway: ReplayGateway,
-        log: NoLog,
-        watch: TradingWatch,
-        prices: Prices,
-        run_timing: dict[str, object],
-    ) -> Unlogged:
-        """Return the summary of a run without a log."""
-        if log.started_at is None:
-            raise ArchiveError(f"{self.settings.out}: {NO_EVENT}")
-        orders, equity, currency = log.counts[OrderRequested], engine.desk.view.equity(), self.book.currency
-        start = max(log.started_at, priced_of(prices).first)
-        of_trading = caveats.of_trading(self.book, watch, orders, None, (start, engine.now))
-        facts = run_facts(engine, gateway, self._source)
-        return Unlogged(
-            book=self.book.name,
-            currency=currency,
-            instruments=tuple(instrument.id for instrument in self.book.instruments),
-            start=iso(start),
-            end=iso(engine.now),
-            days=days(start, engine.now),
-            interrupted=engine.is_partial,
-            log="none",
-            log_sha256="",
-            start_equity=float(self.book.cash),
-            end_equity=float(equity),
-            decided_by=decided_by(self.book, None),
-            caveats=(
-                *caveats.final_debt(float(equity), currency),
-                *of_trading,
-                *unmodeled(self.book, watch, prices, self._source.unmodeled).values(),
-                *caveats.cold_start(self.book, start, facts),
-                *of_failures(self.book, None, None, facts),
-                *caveats.of_lake(facts),
-            ),
-            stopped=watch.stop(start, engine.now),
-            derivatives=watch.derivatives.totals(self.book),
-            orders=orders,
-            fills=log.counts[OrderFilled],
-            run=facts,
-            timing=run_timing,
         )
 
 

@@ -29,15 +29,14 @@ from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.past import Past
 from quorum.replay.pool import DIED, run_in_order
 from quorum.replay.settings import Progress, Reached
+from quorum.reports.measures.caveats import of_fallback
 from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on
-from quorum.reports.measures.markets.unmodeled import unmodeled
 from quorum.reports.measures.marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
-from quorum.reports.measures.outcome import Outcome, Setting
+from quorum.reports.measures.outcome import Outcome, Setting, SettingsWatch
 from quorum.reports.measures.prices import PriceSampler
-from quorum.reports.measures.standstill import TradingWatch
-from quorum.reports.measures.unused import SettingsWatch
-from quorum.reports.pages.deciders import of_fallback
+from quorum.reports.measures.unmodeled import unmodeled
+from quorum.reports.measures.watch import TradingWatch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, parse_book, with_values
@@ -243,8 +242,8 @@ class SweepLog:
         changes = [event for event in self.accounts if type(event) is PositionChanged]
         start, end = int(times[0]), int(times[-1])
         curve = curve_of(book, priced, times, equity, self.watch.stopped_at(start, end))
-        days, instruments = counted_days(times, book.periods_per_year, priced.days), list(prices)
-        held = buy_and_hold(times, prices, instruments, float(book.cash), book.venue.taker_bps)
+        days = counted_days(times, book.periods_per_year, priced.days)
+        held = buy_and_hold(times, prices, book)
         return Outcome(
             setting=setting,
             orders=counts[OrderRequested],
@@ -255,7 +254,7 @@ class SweepLog:
             metrics=measure(CURVE_METRICS, curve),
             stopped=self.watch.stop(start, end),
             unused=self._settings.unused(book),
-            unfunded=tuple(self.watch.derivatives.unfunded(book, end)),
+            unfunded=tuple(self.watch.unfunded(book, end)),
             trades=_round_trips(changes),
             ends_open=any({change.instrument: change.quantity for change in changes}.values()),
             days=tuple(days.tolist()),

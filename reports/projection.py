@@ -6,15 +6,16 @@ and runs no agent and no strategy file. `timeline.valuation` adds what depends o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from copy import copy
 from decimal import Decimal
-from typing import Any, NamedTuple, get_args
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, add, plain, subtract
 from quorum.agents.common.sizing import When, proposed_again
+from quorum.reports.handlers import handlers_of
 from quorum.reports.resting import Placed, level_of, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -92,8 +93,9 @@ class Projection:
     def profit_today(self, profit: Decimal) -> Decimal | None:
         """Return today's part of the profit since the book began; None if the start of the day is unknown.
 
-        As for the daily-loss breaker, a day begins with the first clock entry at or after 00:00 UTC, which is when the
-        book is marked. Resuming a book gives that breaker a new allowance, but does not erase the day's loss here.
+        A day begins with the first clock entry at or after 00:00 UTC, which is when the book is marked. No command
+        resets this figure. The daily-loss breaker measures something else: the loss since then or since the book was
+        last resumed, whichever is later.
         """
         return None if self.profit_before_today is None else plain(subtract(profit, self.profit_before_today))
 
@@ -244,28 +246,6 @@ class Projection:
             self.begin_day(event.observed_at, self.mark.profit)
 
 
-_HANDLERS: dict[type[Event], Callable[[Projection, Any], None]] = {
-    lifecycle.BookChanged: Projection.on_book_changed,
-    lifecycle.BookRetired: Projection.on_book_retired,
-    operations.ProcessingFailed: Projection.on_processing_failed,
-    control.BookPaused: Projection.on_halted,
-    control.KillSwitchPulled: Projection.on_halted,
-    control.BookResumed: Projection.on_book_resumed,
-    decisions.NewsFlagged: Projection.on_news_flagged,
-    decisions.NewsVetted: Projection.on_text_decided,
-    decisions.NewsDiscarded: Projection.on_text_decided,
-    decisions.ConfirmationRequested: Projection.on_confirmation_requested,
-    decisions.TradeApproved: Projection.on_trade_approved,
-    decisions.ScheduleEnded: Projection.on_schedule_ended,
-    decisions.TradeRejected: Projection.on_trade_rejected,
-    decisions.BreakerTripped: Projection.on_breaker_tripped,
-    decisions.BreakerReset: Projection.on_breaker_reset,
-    execution.OrderRequested: Projection.on_order_requested,
-    execution.CancelRequested: Projection.on_cancel_requested,
-    **dict.fromkeys(get_args(execution.OrderAnswer), Projection.on_order_answered),
-    **dict.fromkeys((PlacementStarted, PlacementChanged), Projection.on_placement),
-    accounting.PositionChanged: Projection.on_position_changed,
-    accounting.EquityMarked: Projection.on_equity_marked,
-}
+_HANDLERS = handlers_of(Projection)
 PROJECTED = frozenset(_HANDLERS)
 """The types of events that change the projection."""

@@ -10,9 +10,8 @@ from typing import Any
 import pyarrow as pa
 from msgspec.structs import astuple
 
-from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 from quorum.reports.measures.metrics import CURVE_METRICS
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.outcome import HOW_RANKED, Outcome, ranked, sweep_caveats
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
 from quorum.reports.pages.sweep import FIGURES

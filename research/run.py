@@ -12,8 +12,9 @@ from typing import Any, get_args
 import pyarrow as pa
 
 from quorum.agents.common.money import CONTEXT, ZERO
+from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.attribution.tables import attribute
-from quorum.reports.pages.compare import METRICS, Finished
+from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.outputs import equity_table
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import (

@@ -104,7 +104,7 @@ def print_comparison(compared: Comparison) -> None:
 
     from quorum.console import Console
     from quorum.formats import MINUS, measured, number
-    from quorum.reports.pages.compare import METRICS
+    from quorum.reports.measures.metrics import METRICS
 
     settings = Table(*(Column(name, overflow="fold") for name in ("setting", "A", "B")), box=SIMPLE)
     for changed in compared.settings:

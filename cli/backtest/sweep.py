@@ -110,7 +110,7 @@ def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
 
     from quorum.console import Console
     from quorum.formats import short_labels
-    from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
+    from quorum.reports.measures.outcome import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
     title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else None

@@ -10,12 +10,11 @@ from msgspec.structs import replace
 
 from quorum.agents.common.sizing import When, proposed_again
 from quorum.reports.explain.describe import describe, describe_neighbour
+from quorum.reports.measures.caveats import setting_of
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book, Instrument
-from quorum.schemas.book.breakers import BREAKERS
-from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, ConsensusReached, TradeRejected
 from quorum.schemas.events.lifecycle import BookChanged
@@ -140,18 +139,6 @@ def _shortfalls(timeline: Timeline, first: int, last: int) -> Iterator[tuple[Eve
         elif isinstance(event, ConsensusFailed) or (isinstance(event, ConsensusReached) and event.action == "HOLD"):
             is_needed = book.strategy.mode != "advisory" and not held.get(event.instrument)
             yield event, _of_vote(timeline, book, event) if is_needed else []
-
-
-def setting_of(limit: str) -> str:
-    """Return the path of the setting that a refusal names, or an empty string if it names none."""
-    head, _, rest = limit.partition(".")
-    if head in RiskSettings.__struct_fields__:
-        return f"risk.{limit}"
-    if limit in Instrument.__struct_fields__:
-        return f"instruments.{limit}"
-    if rest and head in Book.__struct_fields__:
-        return limit
-    return next((f"breakers.{row.setting}" for rule, row in BREAKERS.items() if limit in (rule, row.setting)), "")
 
 
 def _of_refusal(timeline: Timeline, event: TradeRejected) -> list[Shortfall]:

@@ -11,7 +11,8 @@ from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.sizing import RETRY_S, When, proposed_again
 from quorum.formats import moment, span
 from quorum.reports.explain.describe import describe
-from quorum.reports.explain.misses import Miss, misses, setting_of
+from quorum.reports.explain.misses import Miss, misses
+from quorum.reports.measures.caveats import setting_of
 from quorum.reports.state import BookState, InstrumentState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of

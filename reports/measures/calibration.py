@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from math import fsum
+from statistics import fmean
 
 import msgspec
 import numpy as np
@@ -25,10 +26,10 @@ class Bin(msgspec.Struct, kw_only=True):
 
     confidence_from: float
     """Lower bound, inclusive. The bin is a tenth wide; the last one includes 1."""
-    predictions: int
-    mean_confidence: float | None
+    predictions: int = 0
+    mean_confidence: float | None = None
     """None without predictions, like `hit_rate`."""
-    hit_rate: float | None
+    hit_rate: float | None = None
     """Share of the predictions that came true. For a calibrated model it equals the mean confidence."""
 
 
@@ -70,13 +71,13 @@ def calibration_of(predictions: Sequence[tuple[float, bool]] | Floats) -> Calibr
     total, hits = len(correct), int(correct.sum())
     base = hits / total
     binned = np.minimum((confidence * BINS).astype(np.int8), BINS - 1)  # `bin_of`, for a whole column
-    members = (np.flatnonzero(binned == k) for k in range(BINS))
-    bins = [_bin(k, confidence[rows], correct[rows]) for k, rows in enumerate(members)]
-    means = [(one.predictions, one.mean_confidence, one.hit_rate) for one in bins]
-    off = [n * (mean - rate) ** 2 for n, mean, rate in means if mean is not None and rate is not None]
-    apart = [n * (rate - base) ** 2 for n, _, rate in means if rate is not None]
-    for one in bins:
-        one.mean_confidence, one.hit_rate = _rounded(one.mean_confidence), _rounded(one.hit_rate)
+    bins, off, apart = [Bin(confidence_from=k / BINS) for k in range(BINS)], [], []
+    for k in np.unique(binned).tolist():
+        rows = binned == k
+        count, mean, rate = int(rows.sum()), fmean(confidence[rows].data), fmean(correct[rows].data)
+        bins[k].predictions, bins[k].mean_confidence, bins[k].hit_rate = count, round(mean, DIGITS), round(rate, DIGITS)
+        off.append(count * (mean - rate) ** 2)
+        apart.append(count * (rate - base) ** 2)
     return Calibration(
         predictions=total,
         hits=hits,
@@ -87,17 +88,3 @@ def calibration_of(predictions: Sequence[tuple[float, bool]] | Floats) -> Calibr
         uncertainty=round(base * (1.0 - base), DIGITS),
         bins=bins,
     )
-
-
-def _bin(k: int, confidence: Floats, correct: Floats) -> Bin:
-    count = len(correct)
-    return Bin(
-        confidence_from=k / BINS,
-        predictions=count,
-        mean_confidence=fsum(confidence.data) / count if count else None,
-        hit_rate=int(correct.sum()) / count if count else None,
-    )
-
-
-def _rounded(value: float | None) -> float | None:
-    return None if value is None else round(value, DIGITS)

@@ -1,18 +1,28 @@
-"""What to know before quoting a run's figures, as sentences for the console, the summary and the report."""
+"""What to know before quoting a run's figures, as sentences for the console, the summary and the report.
+
+They say why a book will not trade or did not, who made its decisions, and what distorts its result.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
 
 from quorum import formats
 from quorum.agents.strategy.rule import NOT_AMENDED
-from quorum.reports.measures.decisions import QuestionRecord
+from quorum.connectors.voters import VOTERS
+from quorum.connectors.voters.lexicons import TextVoter
+from quorum.reports.measures.answers import Coverage, in_words
+from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord
 from quorum.reports.measures.marks import Marks
-from quorum.reports.measures.standstill import TradingWatch
-from quorum.reports.measures.untraded import why_untraded
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.book import Book
+from quorum.reports.measures.watch import TradingWatch
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.model import model_of
+from quorum.schemas.book.risk import RiskSettings
+from quorum.storage.archive.sources import Archive
 
 NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
 WARM_UP_SHARE = 0.05
@@ -32,7 +42,8 @@ def of_trading(
     elif stop is not None and at is not None:
         idle = f" It was idle for the last {_span(end - at)} of {_span(end - start)}." if at < end else ""
         yield f"The book stopped trading at {stop.at[:16].replace('T', ' ')} UTC: {stop.why}.{idle}"
-    yield from watch.derivatives.caveats(book, end)
+    yield from watch.forced_closes(book.currency)
+    yield from watch.unfunded(book, end).values()
     if not isinstance(book.strategy.rule, str):
         yield from _of_own_rule(book, watch, start, end)
     yield from _of_execution(book)
@@ -174,3 +185,232 @@ def debt_caveats(marks: Marks, currency: str, *, has_margin: bool = False) -> It
 
 def _span(ns: int) -> str:
     return formats.span(ns).replace(formats.NARROW, " ")
+
+
+NO_TRADE = "No trade was made: "
+
+
+def why_untraded(book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span_ns: int) -> str:
+    """Return why a run of this length filled nothing. `questions` is None if the log does not contain them."""
+    if orders and not isinstance(book.strategy.rule, str):
+        return f"{NO_TRADE}none of {orders:,} orders was filled; check the rule's limit and stop, and the volume."
+    if orders:
+        return (
+            f"{NO_TRADE}none of {orders:,} orders was filled; no bar had the volume for one lot within"
+            " venue.max_volume_pct, or the data ended first."
+        )
+    if watch.refused:
+        return f"{NO_TRADE}{watch.refusals()}{_remedy(limit for _, limit in watch.refused)}."
+    return f"{NO_TRADE}{_why_unasked(book, questions, span_ns)}."
+
+
+def _remedy(limits: Iterable[str]) -> str:
+    """Return which settings to change, given the limits that refused entries."""
+    places = [place for limit in limits for place in ("cash" * (limit == "lot_size"), setting_of(limit)) if place]
+    return f"; change {' or '.join(dict.fromkeys(places))}" if places else ""
+
+
+def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> str:
+    """Return why the strategy never proposed a position."""
+    features, strategy = book.features, book.strategy
+    bars = span_ns // (features.bar_s * NS_PER_S)
+    if strategy.rule == "ema_cross" and bars < features.ema_slow:
+        return (
+            f"the run spans only {bars:,} bars, but the slow average needs {features.ema_slow:,};"
+            " replay a longer span or lower features.ema_slow"
+        )
+    if strategy.mode == "advisory":
+        hint = "features" if isinstance(strategy.rule, str) else "its warm-up (`quorum strategy check BOOK.yaml`)"
+        return f"the rule never signaled a position that the book may take; check instruments.shortable and {hint}"
+    if questions is None:
+        return "the strategy never proposed a position; replay with --log full to see the votes"
+    buys, sells = (questions.consensus.get(action, 0) for action in ("BUY", "SELL"))
+    if not buys and not sells:
+        return _why_no_signal(book, questions)
+    if not buys and not any(instrument.shortable for instrument in book.instruments):
+        return f"all {sells:,} signals were SELL, but instruments.shortable is false"
+    return (
+        f"{buys + sells:,} votes were BUY or SELL, but the rule agreed with none before it expired;"
+        " raise strategy.bias_ttl_min, or set strategy.rule to none"
+    )
+
+
+def _why_no_signal(book: Book, questions: QuestionRecord) -> str:
+    ended = sum(questions.none.values())
+    if not ended and not questions.consensus and not questions.screened:
+        return "the models were never asked; check analysts.every_min"
+    held = questions.consensus.get("HOLD", 0) + questions.screened
+    if held > ended:
+        return f"{held:,} of {held + ended:,} questions ended in HOLD; check consensus.min_confidence"
+    silent = why_silent(book, questions)
+    remedy = "lower consensus.agree or ask other models"
+    if "no text to read" in silent:
+        remedy = "import tweets or news for text.keys, or ask models that read prices"
+    return f"{ended:,} questions ended without a signal{f' because {silent}' if silent else ''}; {remedy}"
+
+
+def why_silent(book: Book, questions: QuestionRecord) -> str:
+    """Return which voters took no side in most questions without a signal, and why; empty if there are none."""
+    ended = sum(questions.none.values())
+    reasons: dict[str, list[str]] = {}
+    for model, counts in questions.silent.items():
+        reason, count = max(counts.items(), key=lambda item: item[1])
+        if 2 * count > ended:
+            reasons.setdefault(_silence(book, model, reason), []).append(model)
+    asked = len(book.analysts.models)
+    return " and ".join(
+        f"{len(models)} of {asked} voters ({', '.join(models)}) {why}" for why, models in reasons.items()
+    )
+
+
+def _silence(book: Book, model: str, reason: str) -> str:
+    if reason != ABSTAINED:
+        return f"gave no answer ({reason.replace('_', ' ')})"
+    kind = book.models[model].kind if model in book.models else ""
+    return "had no text to read" if isinstance(VOTERS.get(kind), TextVoter) else "had no opinion"
+
+
+def setting_of(limit: str) -> str:
+    """Return the path of the setting that a refusal names, or an empty string if it names none."""
+    head, _, rest = limit.partition(".")
+    if head in RiskSettings.__struct_fields__:
+        return f"risk.{limit}"
+    if limit in Instrument.__struct_fields__:
+        return f"instruments.{limit}"
+    if rest and head in Book.__struct_fields__:
+        return limit
+    return next((f"breakers.{row.setting}" for rule, row in BREAKERS.items() if limit in (rule, row.setting)), "")
+
+
+def decided_by(book: Book, questions: QuestionRecord | None) -> str:
+    """Return one sentence on who decided; empty if the book asks no models. `questions` is None without a full log."""
+    voters, agree, rule = book.analysts.models, book.consensus.agree, book.strategy.rule
+    if not voters:
+        return ""
+    vote = f"the vote of {agree} of {len(voters)} voters"
+    if len(voters) == 1:
+        reads = ", which reads only prices" if book.models[voters[0]].kind == READS_PRICES else ""
+        vote = f"the only voter, {voters[0]}{reads}"
+    name = rule if isinstance(rule, str) else rule.file
+    joined = "with a veto by" if book.strategy.mode == "advisory" else "together with"
+    who = f"Decided by {vote}" if name == "none" else f"Decided by the rule {name}, {joined} {vote}"
+    if questions is None:
+        return f"{who}."
+    asked = sum(questions.consensus.values()) + sum(questions.none.values()) + questions.screened
+    signals = questions.consensus.get("BUY", 0) + questions.consensus.get("SELL", 0)
+    backers = ", ".join(f"{voter} {questions.backed.get(voter, 0):,}" for voter in voters)
+    backed = f" (backed by {backers})" if signals and len(voters) > 1 else ""
+    return f"{who}: {signals:,} of {asked:,} questions ended in BUY or SELL{backed}."
+
+
+def of_failures(
+    book: Book, questions: QuestionRecord | None, models: Mapping[str, ModelRecord] | None, facts: Mapping[str, object]
+) -> Iterator[str]:
+    """Yield a caveat for each model that failed or was late, and one if the fallback decided in their place."""
+    covered = msgspec.convert(facts.get("coverage") or {}, dict[str, Coverage])
+    counts, late = _counts(models, covered), {name: count for name, count in covered.items() if count.late}
+    failing = {name: count for name, count in counts.items() if count.failed}
+    for name, count in failing.items():
+        reasons = ", ".join(f"{number:,} {in_words(reason)}" for reason, number in sorted(count.failed.items()))
+        detail = f" The first failure: {count.first_failure.rstrip('.')}." if count.first_failure else ""
+        failed = sum(count.failed.values())
+        yield f"The model {name!r} failed {failed:,} of {count.requests:,} questions ({reasons}).{detail}"
+    for name, count in late.items():
+        yield f"The model {name!r} answered {count.late:,} of {count.requests:,} questions after analysts.deadline_s."
+    fallback = book.consensus.fallback
+    if questions is not None and questions.fallbacks:
+        decided = sum(questions.consensus.values())
+        yield (
+            f"The fallback {fallback!r} decided {questions.fallbacks:,} of {decided:,} votes alone, because other"
+            " voters failed or were late. That part of the result is not theirs."
+        )
+    elif questions is None and fallback and (failing | late).keys() - {fallback}:
+        yield f"The fallback {fallback!r} decided alone where that left no quorum; --log full counts how often."
+
+
+def of_fallback(book: Book) -> dict[str, str]:
+    """Return the caveat, by its kind, of a run that does not count its votes although a fallback may decide them."""
+    fallback = book.consensus.fallback
+    if not fallback or not any(book.models[name].is_outside for name in book.analysts.models):
+        return {}
+    return {
+        "fallback": f"The fallback {fallback!r} decides alone where other voters fail or are late. Only `quorum replay`"
+        " counts how often."
+    }
+
+
+def _counts(models: Mapping[str, ModelRecord] | None, covered: Mapping[str, Coverage]) -> Mapping[str, Coverage]:
+    """Return the counts of the log, which an audit verifies, or without a full log those of the gateway."""
+    if models is None:
+        return covered
+    return {
+        name: Coverage(
+            requests=record.verdicts + sum(record.failed.values()),
+            failed=record.failed,
+            first_failure=covered.get(name, Coverage()).first_failure,
+        )
+        for name, record in models.items()
+    }
+
+
+READS_PRICES = "trend"
+"""The only kind of voter that needs no text, except for a provider's models, which are shown prices and texts."""
+
+
+def cautions(book: Book, archive: Archive, *, has_record: bool) -> Iterator[str]:
+    """Yield each reason why a book will not trade on an archive, with the setting to change.
+
+    `has_record` is true if there are recorded answers, or a cassette for new ones.
+    """
+    if book.strategy.mode == "advisory":
+        if book.strategy.rule == "none":
+            yield "strategy.mode is advisory, which needs a rule, but strategy.rule is none; set it to ema_cross"
+    elif not has_record:
+        yield from _too_few_votes(book, archive)
+    yield from _too_few_bars(book, archive)
+    yield from _too_small(book)
+
+
+def _too_few_votes(book: Book, archive: Archive) -> Iterator[str]:
+    """Yield why no vote can succeed: its models are not asked, or have nothing to read."""
+    asked, needed = book.analysts.models, book.consensus.agree
+    if book.on_unrecorded == "hold":
+        yield "on_unrecorded is hold, but there are no recorded verdicts; pass --verdicts, or set it to ask"
+        return
+    readers = [name for name in asked if book.models[name].kind == READS_PRICES or book.models[name].is_outside]
+    needed = min(2, needed) if book.consensus.weights == "accuracy" else needed
+    if len(readers) >= needed or _shows_texts(book, archive):
+        return
+    able = f"only {', '.join(readers)} can vote" if readers else "none can vote"
+    remedy = f"set consensus.agree to {len(readers)}" if readers else "name a model of kind trend"
+    yield f"{needed} models must agree, but without texts {able}; import texts, or {remedy}"
+
+
+def _shows_texts(book: Book, archive: Archive) -> bool:
+    """Return whether the archive has a text that a question could show."""
+    prompt = book.analysts.prompt
+    is_shown = book.text.max_texts > 0 and (prompt is None or "texts" in prompt.shows)
+    return is_shown and next(archive.texts(), None) is not None
+
+
+def _too_few_bars(book: Book, archive: Archive) -> Iterator[str]:
+    """Yield a caution if the slow average needs more bars than the replay has."""
+    first, last = archive.span
+    bars, needed = (last - first) // (book.features.bar_s * NS_PER_S) + 1, book.features.ema_slow
+    if book.strategy.rule == "ema_cross" and book.strategy.mode != "override" and bars < needed:
+        yield f"there are at most {bars:,} bars, but features.ema_slow needs {needed:,}; replay more, or lower it"
+
+
+def _too_small(book: Book) -> Iterator[str]:
+    """Yield a caution if the limits keep every order below the smallest size that an instrument accepts."""
+    risk, cash = book.risk, float(book.cash)
+    if risk.order_quantity is not None:
+        return
+    largest = cash * min(risk.order_pct, risk.max_position_pct, risk.max_exposure_pct) / 100
+    largest = min(largest, risk.max_order_notional or largest)
+    smallest = min(float(instrument.min_notional) for instrument in book.instruments)
+    if largest < smallest:
+        yield (
+            f"its largest order is worth {largest:,.2f} {book.currency}, but no instrument accepts less than"
+            f" {smallest:,.2f}; raise cash or the limits of `risk`"
+        )

@@ -13,6 +13,7 @@ import numpy as np
 
 from quorum.agents.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Book
 
 
 class Curve(NamedTuple):
@@ -108,27 +109,22 @@ def _market_week(priced_days: Ints) -> Ints:
     return (np.arange(5) + shift) % 7
 
 
-def buy_and_hold(
-    times: Ints,
-    prices: dict[str, tuple[Ints, Floats]],
-    instruments: Sequence[str],
-    cash: float,
-    taker_bps: float,
-) -> Floats:
-    """Return the value, at each of `times`, of cash split equally over the instruments and held.
+def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book) -> Floats:
+    """Return the value, at each of `times`, of a book's cash split equally over its instruments and held.
 
     Each instrument is bought at its first price with one taker fee, and its share stays in cash until then. Its value
     is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase.
     """
-    share = cash / len(instruments)
+    cash = float(book.cash)
+    share = cash / len(book.instruments)
     worth = np.zeros(len(times))
-    for instrument in instruments:
-        at, price = prices.get(instrument, (np.empty(0, np.int64), np.empty(0)))
+    for instrument in book.instruments:
+        at, price = prices.get(instrument.id, (np.empty(0, np.int64), np.empty(0)))
         if len(at) == 0:
             worth += share
             continue
         index = np.searchsorted(at, times, side="right") - 1
-        held = share / (1 + taker_bps / 1e4) * price[np.maximum(index, 0)] / price[0]
+        held = share / (1 + book.venue.taker_bps / 1e4) * price[np.maximum(index, 0)] / price[0]
         worth += np.where(index >= 0, held, share)
     worth[:1] = cash
     return worth

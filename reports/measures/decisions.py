@@ -5,11 +5,12 @@ Counts are complete; lists stop at `LISTED`.
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from itertools import islice
-from math import fsum
-from typing import NamedTuple, TypeVar
+from statistics import fmean
+from typing import NamedTuple, get_args
 
 import msgspec
 
@@ -17,39 +18,14 @@ from quorum.agents.common.money import plain, quantize
 from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.state.voting import takes_side
 from quorum.reports.measures.calibration import Calibration
+from quorum.reports.state import QuestionEnd
+from quorum.schemas.base import E, Event
+from quorum.schemas.events import control, decisions
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.schemas.events.control import (
-    BookPaused,
-    BookResumed,
-    Command,
-    KillSwitchPulled,
-    RulesChanged,
-    TextAccepted,
-    TextRejected,
-    TradeConfirmed,
-    TradeDeclined,
-    TradeRequested,
-    TradeWithdrawn,
-    WriteOffRequested,
-)
-from quorum.schemas.events.decisions import (
-    BreakerReset,
-    BreakerTripped,
-    ConfirmationRequested,
-    ConsensusFailed,
-    ConsensusReached,
-    NewsDiscarded,
-    NewsFlagged,
-    NewsVetted,
-    QuestionScreened,
-    TradeApproved,
-    TradeRejected,
-    Vote,
-)
-from quorum.schemas.events.lessons import LessonApproved, LessonDismissed
+from quorum.schemas.events.lessons import ReviewRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.schemas.topics import EVENT_TYPES
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 
@@ -62,28 +38,13 @@ ABSTAINED = "abstained"
 CENTIMICRO_USD = Decimal("1E-8")
 """Precision of cost estimates."""
 
-Answer = VerdictGiven | VerdictFailed
-COMMANDS = (
-    BookPaused,
-    BookResumed,
-    TradeConfirmed,
-    TradeDeclined,
-    TradeRequested,
-    TradeWithdrawn,
-    TextAccepted,
-    TextRejected,
-    KillSwitchPulled,
-    WriteOffRequested,
-    RulesChanged,
-    LessonApproved,
-    LessonDismissed,
-    PromotionRequested,
-    DemotionRequested,
+_UNLISTED = control.BookChangeRequested, control.BookRetirementRequested, control.HistoryGiven, ReviewRequested
+_COUNTED = (
+    *(decisions.NewsVetted, decisions.NewsDiscarded, decisions.NewsFlagged, *get_args(QuestionEnd)),
+    *(decisions.TradeApproved, decisions.TradeRejected, decisions.ConfirmationRequested),
+    *(decisions.BreakerTripped, decisions.BreakerReset),
 )
-SignalEvent = NewsVetted | NewsDiscarded | NewsFlagged | ConsensusReached | ConsensusFailed | QuestionScreened
-Ruling = TradeApproved | TradeRejected | BreakerTripped | BreakerReset | ConfirmationRequested
-Alert = AlertRaised | ProcessingFailed
-T = TypeVar("T")
+COMMANDS = tuple(kind for kind in EVENT_TYPES if issubclass(kind, control.Command) and kind not in _UNLISTED)
 
 
 class ModelRecord(msgspec.Struct, kw_only=True):
@@ -153,162 +114,116 @@ class RiskRecord(msgspec.Struct, kw_only=True):
     """Trips by rule."""
 
 
-class Signals(NamedTuple):
-    """Counts of texts and questions, and the first texts that were kept out."""
+class Decisions(NamedTuple):
+    """The counts, and the first `LISTED` events of each list."""
 
+    models: dict[str, ModelRecord]
     texts: TextRecord
     questions: QuestionRecord
-    rejected_texts: list[NewsDiscarded | NewsFlagged]
+    risk: RiskRecord
+    kept_out: list[decisions.NewsDiscarded | decisions.NewsFlagged]
+    refusals: list[decisions.TradeRejected]
+    breakers: list[decisions.BreakerTripped | decisions.BreakerReset]
 
 
-class Rulings(NamedTuple):
-    """Risk's record, the first refusals, and the first trips and resets of breakers."""
+def read_decisions(run: RunDir, measured: Mapping[str, Calibration]) -> Decisions:
+    """Count what a run decided. `measured` has the calibrations, by model."""
+    found = Decisions(_read_models(run, measured), TextRecord(), QuestionRecord(), RiskRecord(), [], [], [])
+    for topic, count in (("signals", _count_signal), ("risk-decisions", _count_ruling)):
+        for event in run.events(topic, *_COUNTED):
+            count(found, event)
+    models, questions = found.models, found.questions
+    questions.calibration = measured.get(VOTE_NAME)
+    asked = {name: one.verdicts + sum(one.failed.values()) for name, one in models.items()}
+    if questions.screened and all(asked.get(name) for name in questions.calls_saved):
+        saved = [models[name].cost_usd * calls / asked[name] for name, calls in questions.calls_saved.items()]
+        questions.usd_saved = plain(quantize(sum(saved, Decimal(0)), CENTIMICRO_USD))
+    return found
 
-    record: RiskRecord
-    refusals: list[TradeRejected]
-    breakers: list[BreakerTripped | BreakerReset]
 
-
-class _Sums(msgspec.Struct):
-    """Sums from which a model's means are computed."""
-
-    confidence: list[float] = []
-    latency_ms: int = 0
-
-
-def read_models(run: RunDir, measured: Mapping[str, Calibration]) -> dict[str, ModelRecord]:
-    """Summarize each model's answers, by model name. `measured` has the calibrations."""
-    records: dict[str, ModelRecord] = {}
-    sums: dict[str, _Sums] = {}
-    answers: Iterator[Answer] = run.events(JOURNAL, VerdictGiven, VerdictFailed)
+def _read_models(run: RunDir, measured: Mapping[str, Calibration]) -> dict[str, ModelRecord]:
+    records: dict[str, ModelRecord] = defaultdict(ModelRecord)
+    confidences: dict[str, list[float]] = defaultdict(list)
+    latency_ms = Counter[str]()
+    answers: Iterator[VerdictGiven | VerdictFailed] = run.events(JOURNAL, VerdictGiven, VerdictFailed)
     for answer in answers:
-        if answer.model not in records:
-            records[answer.model], sums[answer.model] = ModelRecord(), _Sums()
-        _add_answer(records[answer.model], sums[answer.model], answer)
+        record = records[answer.model]
+        record.cost_usd += answer.cost_usd
+        if isinstance(answer, VerdictFailed):
+            _count(record.failed, answer.reason)
+            continue
+        record.verdicts += 1
+        _count(record.actions, answer.action)
+        record.prompt_tokens += answer.prompt_tokens
+        record.reply_tokens += answer.reply_tokens
+        confidences[answer.model].append(answer.confidence)
+        latency_ms[answer.model] += answer.latency_ms
     for name, record in records.items():
         if record.verdicts:
-            record.mean_confidence = round(fsum(sums[name].confidence) / record.verdicts, 6)
-            record.mean_latency_ms = round(sums[name].latency_ms / record.verdicts, 3)
+            record.mean_confidence = round(fmean(confidences[name]), 6)
+            record.mean_latency_ms = round(latency_ms[name] / record.verdicts, 3)
         found = record.calibration = measured.get(name)
         if found is not None:
             record.predictions, record.correct_pct = found.predictions, round(100 * found.hits / found.predictions, 6)
     return dict(sorted(records.items()))
 
 
-def _add_answer(record: ModelRecord, sums: _Sums, answer: Answer) -> None:
-    record.cost_usd += answer.cost_usd
-    if isinstance(answer, VerdictFailed):
-        _count(record.failed, answer.reason)
-        return
-    record.verdicts += 1
-    _count(record.actions, answer.action)
-    record.prompt_tokens += answer.prompt_tokens
-    record.reply_tokens += answer.reply_tokens
-    sums.confidence.append(answer.confidence)
-    sums.latency_ms += answer.latency_ms
+def _count_signal(found: Decisions, event: Event) -> None:
+    texts, questions = found.texts, found.questions
+    match event:
+        case decisions.NewsVetted():
+            texts.vetted += 1
+        case decisions.NewsDiscarded() | decisions.NewsFlagged():
+            _count(texts.flagged if isinstance(event, decisions.NewsFlagged) else texts.discarded, event.reason)
+            _list(found.kept_out, event)
+        case decisions.ConsensusReached():
+            _count(questions.consensus, event.action)
+            _count(questions.backed, *(vote.model for vote in event.votes if vote.action == event.action != "HOLD"))
+            questions.fallbacks += event.fallback
+        case decisions.ConsensusFailed():
+            _count(questions.none, event.reason)
+            sideless = [vote for vote in event.votes if not takes_side(vote)]
+            # A vote may close on the first such answers. Models that it did not wait for are then not counted.
+            for vote in [vote for vote in sideless if vote.verdict] or sideless:
+                _count(questions.silent.setdefault(vote.model, {}), vote.failure.partition(":")[0] or ABSTAINED)
+        case decisions.QuestionScreened():
+            questions.screened += 1
+            _count(questions.calls_saved, *event.spared)
 
 
-def read_signals(run: RunDir) -> Signals:
-    """Count the outcomes of texts and questions."""
-    texts, questions = TextRecord(), QuestionRecord()
-    rejected_texts: list[NewsDiscarded | NewsFlagged] = []
-    signals: Iterator[SignalEvent] = run.events(
-        "signals", NewsVetted, NewsDiscarded, NewsFlagged, ConsensusReached, ConsensusFailed, QuestionScreened
-    )
-    for signal in signals:
-        match signal:
-            case NewsVetted():
-                texts.vetted += 1
-            case NewsDiscarded():
-                _count(texts.discarded, signal.reason)
-                _append_limited(rejected_texts, signal)
-            case NewsFlagged():
-                _count(texts.flagged, signal.reason)
-                _append_limited(rejected_texts, signal)
-            case ConsensusReached():
-                _count_consensus(questions, signal)
-            case ConsensusFailed():
-                _count(questions.none, signal.reason)
-                _count_silent(questions.silent, signal.votes)
-            case QuestionScreened():
-                questions.screened += 1
-                for model in signal.spared:
-                    _count(questions.calls_saved, model)
-    return Signals(texts, questions, rejected_texts)
+def _count_ruling(found: Decisions, event: Event) -> None:
+    risk = found.risk
+    match event:
+        case decisions.TradeApproved():
+            risk.approved += 1
+            risk.clamped += any(clamp.limit not in SCALINGS for clamp in event.clamps)
+        case decisions.TradeRejected():
+            _count(risk.rejected, f"{event.reason}: {event.limit}" if event.limit else event.reason)
+            _list(found.refusals, event)
+        case decisions.BreakerTripped():
+            _count(risk.breakers, event.rule)
+            _list(found.breakers, event)
+        case decisions.BreakerReset():
+            _list(found.breakers, event)
+        case decisions.ConfirmationRequested():
+            risk.confirmations += 1
 
 
-def _count_consensus(questions: QuestionRecord, signal: ConsensusReached) -> None:
-    _count(questions.consensus, signal.action)
-    questions.fallbacks += signal.fallback
-    for vote in signal.votes:
-        if vote.action == signal.action != "HOLD":
-            _count(questions.backed, vote.model)
-
-
-def _count_silent(silent: dict[str, dict[str, int]], votes: tuple[Vote, ...]) -> None:
-    """Count the models that took no side.
-
-    A vote may close on the first such answers. Models that it did not wait for are then not counted.
-    """
-    sideless = [vote for vote in votes if not takes_side(vote)]
-    for vote in sideless:
-        if vote.verdict or not any(other.verdict for other in sideless):
-            _count(silent.setdefault(vote.model, {}), vote.failure.partition(":")[0] or ABSTAINED)
-
-
-def complete(
-    questions: QuestionRecord, models: Mapping[str, ModelRecord], measured: Mapping[str, Calibration]
-) -> QuestionRecord:
-    """Add what the models' records show: the calibration of the vote, and what a screen has saved."""
-    questions.calibration = measured.get(VOTE_NAME)
-    asked = {name: one.verdicts + sum(one.failed.values()) for name, one in models.items()}
-    if questions.screened and all(asked.get(name) for name in questions.calls_saved):
-        saved = [models[name].cost_usd * calls / asked[name] for name, calls in questions.calls_saved.items()]
-        questions.usd_saved = plain(quantize(sum(saved, Decimal(0)), CENTIMICRO_USD))
-    return questions
-
-
-def read_rulings(run: RunDir) -> Rulings:
-    """Count risk's approvals, cuts and refusals, and the trips of breakers."""
-    record = RiskRecord()
-    refusals: list[TradeRejected] = []
-    breakers: list[BreakerTripped | BreakerReset] = []
-    rulings: Iterator[Ruling] = run.events(
-        "risk-decisions", TradeApproved, TradeRejected, BreakerTripped, BreakerReset, ConfirmationRequested
-    )
-    for ruling in rulings:
-        match ruling:
-            case TradeApproved():
-                record.approved += 1
-                record.clamped += any(clamp.limit not in SCALINGS for clamp in ruling.clamps)
-            case TradeRejected():
-                _count(record.rejected, f"{ruling.reason}: {ruling.limit}" if ruling.limit else ruling.reason)
-                _append_limited(refusals, ruling)
-            case BreakerTripped():
-                _count(record.breakers, ruling.rule)
-                _append_limited(breakers, ruling)
-            case BreakerReset():
-                _append_limited(breakers, ruling)
-            case ConfirmationRequested():
-                record.confirmations += 1
-    return Rulings(record, refusals, breakers)
-
-
-def read_alerts(run: RunDir) -> list[Alert]:
+def read_alerts(run: RunDir) -> list[Event]:
     """Return the first `LISTED` alerts."""
-    alerts: Iterator[Alert] = run.events("alerts", AlertRaised, ProcessingFailed)
-    return list(islice(alerts, LISTED))
+    return list(islice(run.events("alerts", AlertRaised, ProcessingFailed), LISTED))
 
 
-def read_commands(run: RunDir) -> list[Command]:
+def read_commands(run: RunDir) -> list[control.Command]:
     """Return the operators' first `LISTED` commands."""
     return list(islice(run.events(JOURNAL, *COMMANDS), LISTED))
 
 
-def _count(counts: dict[str, int], name: str) -> None:
-    counts[name] = counts.get(name, 0) + 1
+def _count(counts: dict[str, int], *names: str) -> None:
+    for name in names:
+        counts[name] = counts.get(name, 0) + 1
 
 
-def _append_limited(items: list[T], item: T) -> None:
-    if len(items) < LISTED:
-        items.append(item)
+def _list(events: list[E], event: E) -> None:
+    if len(events) < LISTED:
+        events.append(event)

@@ -135,16 +135,11 @@ def _closing(mark: tuple[Any, ...], last: PositionChanged, notionals: Iterable[D
     return equity, last.cash, unrealised, last.total_realised_pnl, last.total_fees, gross
 
 
-def marks_until(times: Ints, end: int) -> int:
-    """Return the number of marks up to the end of trading, including the first one at or after it."""
-    return int(np.searchsorted(times, end, side="left")) + 1
-
-
 def curve_of(book: Book, priced: Priced, times: Ints, values: Floats, end: int | None = None) -> Curve:
     """Build the curve that measures are computed from. `end` is when trading stopped early, in ns."""
     periods = book.periods_per_year
     if end is None:
         yearly = returns_per_year(counted_days(times, periods, priced.days), periods)
         return Curve(times, values, daily_returns(times, values, periods, priced.days), yearly)
-    count = marks_until(times, end)
+    count = int(np.searchsorted(times, end)) + 1  # with the first mark at or after the end
     return Curve(times[:count], values[:count], (), periods, is_stopped=True)

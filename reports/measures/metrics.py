@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
-from math import fsum, isfinite, sqrt
+from itertools import groupby
+from math import fsum, isfinite, nan, sqrt
 from typing import Any, NamedTuple
 
 from quorum.formats import Unit
-from quorum.reports.measures.curves import Curve, deepest_drawdown
+from quorum.reports.measures.curves import Curve, Drawdown, deepest_drawdown
 from quorum.reports.measures.trades import Activity
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 
@@ -23,8 +24,8 @@ MIN_RETURNS = 5
 value."""
 NEGLIGIBLE = 1e-12
 """Deviations below this share of the largest return are float rounding, not variance."""
-CONVENTION = "the convention of trading platforms' reports"
-NO_TRADES = "no round trip was closed"
+LOG = "the log"
+NO_TRADES, NO_WIN, NO_LOSS = "no round trip was closed", "no round trip made a profit", "no round trip made a loss"
 NO_VARIANCE = f"there are fewer than {MIN_RETURNS} daily returns or no variance, or trading stopped early"
 
 
@@ -35,27 +36,11 @@ class Metric(NamedTuple):
     label: str
     unit: Unit
     formula: str
-    source: str
-    null: str
+    compute: Callable[[Any], float]
+    """Returns NaN, or divides by zero, if the measure has no value."""
+    null: str = ""
     """When the measure has no value; empty if it always has one."""
-    compute: Callable[[Any], float | None]
-
-
-CURVE_METRICS: list[Metric] = []
-"""Measures of a `Curve`, computed for the book's equity and for buy and hold."""
-ACTIVITY_METRICS: list[Metric] = []
-"""Measures of an `Activity`."""
-
-
-def _metric(
-    table: list[Metric], label: str, unit: Unit, formula: str, source: str, *, null: str = ""
-) -> Callable[[Callable[[Any], float | None]], Callable[[Any], float | None]]:
-    def add(compute: Callable[[Any], float | None]) -> Callable[[Any], float | None]:
-        name = compute.__name__.removeprefix("_")
-        table.append(Metric(name, label, unit, formula, source, null, compute))
-        return compute
-
-    return add
+    source: str = "the convention of trading platforms' reports"
 
 
 def measure(table: Sequence[Metric], sample: Curve | Activity) -> dict[str, float | None]:
@@ -66,9 +51,9 @@ def measure(table: Sequence[Metric], sample: Curve | Activity) -> dict[str, floa
 def _value(metric: Metric, sample: Curve | Activity) -> float | None:
     try:
         value = metric.compute(sample)
-    except OverflowError:  # too large for a float, such as a ratio on an equity of 1e-200
+    except (ZeroDivisionError, OverflowError):  # a ratio on an equity of 1e-200 is too large for a float
         return None
-    if value is None or not isfinite(value):
+    if not isfinite(value):
         return None
     return value if isinstance(value, int) else round(value, 6) + 0.0  # + 0.0 turns -0.0 into 0.0
 
@@ -77,312 +62,238 @@ def _mean(values: Sequence[float]) -> float:
     return fsum(values) / len(values)
 
 
-def _deviation(values: Sequence[float]) -> float | None:
-    """Return the sample standard deviation, or None for fewer than `MIN_RETURNS` values or no variance."""
+def _deviation(values: Sequence[float]) -> float:
+    """Return the sample standard deviation, or NaN for fewer than `MIN_RETURNS` values or no variance."""
     if len(values) < MIN_RETURNS:
-        return None
+        return nan
     mean = _mean(values)
     deviation = sqrt(fsum((value - mean) ** 2 for value in values) / (len(values) - 1))
-    return None if deviation <= NEGLIGIBLE * max(map(abs, values)) else deviation
+    return nan if deviation <= NEGLIGIBLE * max(map(abs, values)) else deviation
 
 
-@_metric(
-    CURVE_METRICS,
-    "Total return",
-    "%",
-    "last equity / first equity - 1",
-    "Bacon, Practical Portfolio Performance Measurement and Attribution, 2nd ed. 2008",
-)
-def _total_return_pct(curve: Curve) -> float | None:
-    return (float(curve.values[-1]) / float(curve.values[0]) - 1) * 100
+def _growth(curve: Curve) -> float:
+    return float(curve.values[-1]) / float(curve.values[0])
 
 
-@_metric(
-    CURVE_METRICS,
-    "CAGR",
-    "%",
-    "(last equity / first equity)^(365 / days) - 1, days from the first price to the last",
-    "Bacon 2008",
-    null=f"the run is shorter than {SHORTEST_CAGR_DAYS} days, trading stopped early, or equity ended at or below zero",
-)
-def _cagr_pct(curve: Curve) -> float | None:
+def _cagr_pct(curve: Curve) -> float:
     days = float(curve.times[-1] - curve.times[0]) / NS_PER_DAY
-    growth = float(curve.values[-1]) / float(curve.values[0])
-    if days < SHORTEST_CAGR_DAYS or growth <= 0 or curve.is_stopped:
-        return None
-    return float((growth ** (365 / days) - 1) * 100)
+    if days < SHORTEST_CAGR_DAYS or _growth(curve) <= 0 or curve.is_stopped:
+        return nan
+    return float((_growth(curve) ** (365 / days) - 1) * 100)
 
 
-@_metric(
-    CURVE_METRICS,
-    "Volatility, annualized",
-    "%",
-    "sd(r) · √P; r the daily returns, sd with n - 1, P their number in a year",
-    "Bacon 2008",
-    null=NO_VARIANCE,
-)
-def _volatility_pct(curve: Curve) -> float | None:
-    deviation = _deviation(curve.daily)
-    return None if deviation is None else deviation * sqrt(curve.periods_per_year) * 100
+def _daily_sharpe(curve: Curve) -> float:
+    return _mean(curve.daily) / _deviation(curve.daily)
 
 
-@_metric(
-    CURVE_METRICS,
-    "Sharpe ratio",
-    "ratio",
-    "mean(r) / sd(r) · √P; the risk-free rate is taken as zero",
-    "Sharpe, The Sharpe Ratio, J. of Portfolio Management 21(1), 1994",
-    null=NO_VARIANCE,
-)
-def _sharpe(curve: Curve) -> float | None:
-    deviation = _deviation(curve.daily)
-    return None if deviation is None else _mean(curve.daily) / deviation * sqrt(curve.periods_per_year)
-
-
-@_metric(
-    CURVE_METRICS,
-    "Sharpe ratio, standard error",
-    "ratio",
-    "√((1 + S²/2) / n) · √P; S the daily Sharpe ratio, n the number of daily returns, taken as independent",
-    "Lo, The Statistics of Sharpe Ratios, Financial Analysts Journal 58(4), 2002",
-    null=NO_VARIANCE,
-)
-def _sharpe_standard_error(curve: Curve) -> float | None:
-    deviation = _deviation(curve.daily)
-    if deviation is None:
-        return None
-    daily = _mean(curve.daily) / deviation
-    return sqrt((1 + daily**2 / 2) / len(curve.daily)) * sqrt(curve.periods_per_year)
-
-
-@_metric(
-    CURVE_METRICS,
-    "Sortino ratio",
-    "ratio",
-    "mean(r) / √mean(min(r, 0)²) · √P; the target is zero, the mean is over all days",
-    "Sortino and Price, Performance Measurement in a Downside Risk Framework, J. of Investing 3(3), 1994",
-    null=f"{NO_VARIANCE}, or no day made a loss",
-)
-def _sortino(curve: Curve) -> float | None:
+def _sortino(curve: Curve) -> float:
     if len(curve.daily) < MIN_RETURNS:
-        return None
-    downside = sqrt(_mean([min(r, 0.0) ** 2 for r in curve.daily]))
-    return None if downside == 0 else _mean(curve.daily) / downside * sqrt(curve.periods_per_year)
+        return nan
+    return _mean(curve.daily) / sqrt(_mean([min(r, 0.0) ** 2 for r in curve.daily])) * sqrt(curve.periods_per_year)
 
 
-@_metric(
-    CURVE_METRICS,
-    "Max drawdown",
-    "%",
-    "largest 1 - equity / highest equity before it, over the equity marks",
-    "Magdon-Ismail and Atiya, Maximum Drawdown, Risk 17(10), 2004",
-)
-def _max_drawdown_pct(curve: Curve) -> float | None:
-    deepest = deepest_drawdown(curve.times, curve.values)
-    return 0.0 if deepest is None else deepest.depth * 100
+def _deepest(curve: Curve) -> Drawdown:
+    return deepest_drawdown(curve.times, curve.values) or Drawdown(0.0, 0, 0, None, 0.0)
 
 
-@_metric(
-    CURVE_METRICS,
-    "Max drawdown, length",
-    "days",
-    "days from the last moment at the peak to the recovery, or to the end of trading",
-    "Bacon 2008 (drawdown duration)",
-)
-def _max_drawdown_days(curve: Curve) -> float | None:
-    deepest = deepest_drawdown(curve.times, curve.values)
-    return 0.0 if deepest is None else deepest.days
+def _wins(activity: Activity) -> list[float]:
+    return [net for net in activity.nets if net > 0]
 
 
-@_metric(
-    CURVE_METRICS,
-    "Calmar ratio",
-    "ratio",
-    "CAGR / max drawdown, over the whole run",
-    "Young, Calmar Ratio: A Smoother Tool, Futures, October 1991 (there over 36 months)",
-    null="there is no CAGR, or equity never fell",
-)
-def _calmar(curve: Curve) -> float | None:
-    growth, depth = _cagr_pct(curve), _max_drawdown_pct(curve)
-    return None if growth is None or not depth else growth / depth
+def _losses(activity: Activity) -> list[float]:
+    return [net for net in activity.nets if net < 0]
 
 
-@_metric(ACTIVITY_METRICS, "Orders", "count", "OrderRequested events", "the log")
-def _orders(activity: Activity) -> float | None:
-    return activity.orders
+def _longest_losing_streak(activity: Activity) -> int:
+    return max((len(list(streak)) for lost, streak in groupby(net < 0 for net in activity.nets) if lost), default=0)
 
 
-@_metric(ACTIVITY_METRICS, "Fills", "count", "OrderFilled events that changed a position", "the log")
-def _fills(activity: Activity) -> float | None:
-    return activity.fills
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Trades",
-    "count",
-    "closed round trips, flat to flat in one instrument; a fill that reverses a position ends one and starts another",
-    "the log",
-)
-def _trades(activity: Activity) -> float | None:
-    return len(activity.nets)
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Win rate",
-    "%",
-    "round trips with a result above zero after fees / all closed round trips",
-    CONVENTION,
-    null=NO_TRADES,
-)
-def _win_rate_pct(activity: Activity) -> float | None:
-    nets = activity.nets
-    return sum(net > 0 for net in nets) / len(nets) * 100 if nets else None
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Profit factor",
-    "ratio",
-    "sum of the results above zero / -sum of those below, after fees",
-    CONVENTION,
-    null="no round trip made a loss",
-)
-def _profit_factor(activity: Activity) -> float | None:
-    lost = -fsum(net for net in activity.nets if net < 0)
-    return fsum(net for net in activity.nets if net > 0) / lost if lost else None
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Expectancy",
-    "money",
-    "mean result of a round trip after fees",
-    "Vince, Portfolio Management Formulas, 1990 (mathematical expectation)",
-    null=NO_TRADES,
-)
-def _expectancy(activity: Activity) -> float | None:
-    return _mean(activity.nets) if activity.nets else None
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Average win",
-    "money",
-    "mean of the results above zero",
-    CONVENTION,
-    null="no round trip made a profit",
-)
-def _average_win(activity: Activity) -> float | None:
-    wins = [net for net in activity.nets if net > 0]
-    return _mean(wins) if wins else None
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Average loss",
-    "money",
-    "mean of the results below zero",
-    CONVENTION,
-    null="no round trip made a loss",
-)
-def _average_loss(activity: Activity) -> float | None:
-    losses = [net for net in activity.nets if net < 0]
-    return _mean(losses) if losses else None
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Longest losing streak",
-    "count",
-    "most round trips in a row, in order of closing, with a result below zero",
-    CONVENTION,
-)
-def _longest_losing_streak(activity: Activity) -> float | None:
-    longest = streak = 0
-    for net in activity.nets:
-        streak = streak + 1 if net < 0 else 0
-        longest = max(longest, streak)
-    return longest
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Average holding time",
-    "s",
-    "mean time from the first fill to the last",
-    CONVENTION,
-    null=NO_TRADES,
-)
-def _average_holding_s(activity: Activity) -> float | None:
-    return _mean(activity.holding_ns) / NS_PER_S if activity.holding_ns else None
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Turnover",
-    "x",
-    "(notional bought + notional sold) / 2 / mean equity up to the end of trading, not annualized",
-    "Grinold and Kahn, Active Portfolio Management, 2nd ed. 2000, ch. 16",
-    null="mean equity is not above zero",
-)
-def _turnover(activity: Activity) -> float | None:
+def _turnover(activity: Activity) -> float:
     mean = _mean(activity.equity.tolist())
-    return activity.traded_notional / 2 / mean if mean > 0 else None
+    return activity.traded_notional / 2 / mean if mean > 0 else nan
 
 
-@_metric(
-    ACTIVITY_METRICS,
-    "Time in market",
-    "%",
-    "time with any position open / time from the first price to the end of trading",
-    CONVENTION,
-    null="the run has no length",
+CURVE_METRICS = (
+    Metric(
+        "total_return_pct",
+        "Total return",
+        "%",
+        "last equity / first equity - 1",
+        lambda c: (_growth(c) - 1) * 100,
+        source="Bacon, Practical Portfolio Performance Measurement and Attribution, 2nd ed. 2008",
+    ),
+    Metric(
+        "cagr_pct",
+        "CAGR",
+        "%",
+        "(last equity / first equity)^(365 / days) - 1, days from the first price to the last",
+        _cagr_pct,
+        f"the run is shorter than {SHORTEST_CAGR_DAYS} days, trading stopped early, or equity ended at or below zero",
+        "Bacon 2008",
+    ),
+    Metric(
+        "volatility_pct",
+        "Volatility, annualized",
+        "%",
+        "sd(r) · √P; r the daily returns, sd with n - 1, P their number in a year",
+        lambda c: _deviation(c.daily) * sqrt(c.periods_per_year) * 100,
+        NO_VARIANCE,
+        "Bacon 2008",
+    ),
+    Metric(
+        "sharpe",
+        "Sharpe ratio",
+        "ratio",
+        "mean(r) / sd(r) · √P; the risk-free rate is taken as zero",
+        lambda c: _daily_sharpe(c) * sqrt(c.periods_per_year),
+        NO_VARIANCE,
+        "Sharpe, The Sharpe Ratio, J. of Portfolio Management 21(1), 1994",
+    ),
+    Metric(
+        "sharpe_standard_error",
+        "Sharpe ratio, standard error",
+        "ratio",
+        "√((1 + S²/2) / n) · √P; S the daily Sharpe ratio, n the number of daily returns, taken as independent",
+        lambda c: sqrt((1 + _daily_sharpe(c) ** 2 / 2) / len(c.daily)) * sqrt(c.periods_per_year),
+        NO_VARIANCE,
+        "Lo, The Statistics of Sharpe Ratios, Financial Analysts Journal 58(4), 2002",
+    ),
+    Metric(
+        "sortino",
+        "Sortino ratio",
+        "ratio",
+        "mean(r) / √mean(min(r, 0)²) · √P; the target is zero, the mean is over all days",
+        _sortino,
+        f"{NO_VARIANCE}, or no day made a loss",
+        "Sortino and Price, Performance Measurement in a Downside Risk Framework, J. of Investing 3(3), 1994",
+    ),
+    Metric(
+        "max_drawdown_pct",
+        "Max drawdown",
+        "%",
+        "largest 1 - equity / highest equity before it, over the equity marks",
+        lambda c: _deepest(c).depth * 100,
+        source="Magdon-Ismail and Atiya, Maximum Drawdown, Risk 17(10), 2004",
+    ),
+    Metric(
+        "max_drawdown_days",
+        "Max drawdown, length",
+        "days",
+        "days from the last moment at the peak to the recovery, or to the end of trading",
+        lambda c: _deepest(c).days,
+        source="Bacon 2008 (drawdown duration)",
+    ),
+    Metric(
+        "calmar",
+        "Calmar ratio",
+        "ratio",
+        "CAGR / max drawdown, over the whole run",
+        lambda c: _cagr_pct(c) / (_deepest(c).depth * 100),
+        "there is no CAGR, or equity never fell",
+        "Young, Calmar Ratio: A Smoother Tool, Futures, October 1991 (there over 36 months)",
+    ),
 )
-def _time_in_market_pct(activity: Activity) -> float | None:
-    return activity.in_market_ns / activity.span_ns * 100 if activity.span_ns else None
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Mean exposure",
-    "%",
-    "mean of the positions' absolute notional / equity, over the equity marks up to the end of trading",
-    CONVENTION,
-    null="equity fell to zero",
+"""Measures of a `Curve`, computed for the book's equity and for buy and hold."""
+ACTIVITY_METRICS = (
+    Metric("orders", "Orders", "count", "OrderRequested events", lambda a: a.orders, source=LOG),
+    Metric("fills", "Fills", "count", "OrderFilled events that changed a position", lambda a: a.fills, source=LOG),
+    Metric(
+        "trades",
+        "Trades",
+        "count",
+        "closed round trips, flat to flat in one instrument; a reversing fill ends one and starts another",
+        lambda a: len(a.nets),
+        source=LOG,
+    ),
+    Metric(
+        "win_rate_pct",
+        "Win rate",
+        "%",
+        "round trips with a result above zero after fees / all closed round trips",
+        lambda a: len(_wins(a)) / len(a.nets) * 100,
+        NO_TRADES,
+    ),
+    Metric(
+        "profit_factor",
+        "Profit factor",
+        "ratio",
+        "sum of the results above zero / -sum of those below, after fees",
+        lambda a: fsum(_wins(a)) / -fsum(_losses(a)),
+        NO_LOSS,
+    ),
+    Metric(
+        "expectancy",
+        "Expectancy",
+        "money",
+        "mean result of a round trip after fees",
+        lambda a: _mean(a.nets),
+        NO_TRADES,
+        "Vince, Portfolio Management Formulas, 1990 (mathematical expectation)",
+    ),
+    Metric("average_win", "Average win", "money", "mean of the results above zero", lambda a: _mean(_wins(a)), NO_WIN),
+    Metric(
+        "average_loss", "Average loss", "money", "mean of the results below zero", lambda a: _mean(_losses(a)), NO_LOSS
+    ),
+    Metric(
+        "longest_losing_streak",
+        "Longest losing streak",
+        "count",
+        "most round trips in a row, in order of closing, with a result below zero",
+        _longest_losing_streak,
+    ),
+    Metric(
+        "average_holding_s",
+        "Average holding time",
+        "s",
+        "mean time from the first fill to the last",
+        lambda a: _mean(a.holding_ns) / NS_PER_S,
+        NO_TRADES,
+    ),
+    Metric(
+        "turnover",
+        "Turnover",
+        "x",
+        "(notional bought + notional sold) / 2 / mean equity up to the end of trading, not annualized",
+        _turnover,
+        "mean equity is not above zero",
+        "Grinold and Kahn, Active Portfolio Management, 2nd ed. 2000, ch. 16",
+    ),
+    Metric(
+        "time_in_market_pct",
+        "Time in market",
+        "%",
+        "time with any position open / time from the first price to the end of trading",
+        lambda a: a.in_market_ns / a.span_ns * 100,
+        "the run has no length",
+    ),
+    Metric(
+        "gross_exposure_pct",
+        "Mean exposure",
+        "%",
+        "mean of the positions' absolute notional / equity, over the equity marks up to the end of trading",
+        lambda a: _mean((a.gross_exposure / a.equity).tolist()) * 100 if (a.equity > 0).all() else nan,
+        "equity fell to zero",
+    ),
+    Metric("fees_paid", "Fees paid", "money", "sum of the fills' fees, rebates deducted", lambda a: a.fees, source=LOG),
+    Metric(
+        "stop_cost",
+        "Stop fills against their triggers",
+        "money",
+        "sum over stop fills of (trigger - fill price) · quantity · multiplier, for a short (fill price - trigger)",
+        lambda a: a.stop_cost,
+        source=LOG,
+    ),
+    Metric(
+        "stop_slippage",
+        "Stop fills, slippage only",
+        "money",
+        "the part caused by venue.slippage_bps; the rest is price movement past the trigger",
+        lambda a: a.stop_slippage,
+        source=LOG,
+    ),
 )
-def _gross_exposure_pct(activity: Activity) -> float | None:
-    if not (activity.equity > 0).all():
-        return None
-    return _mean((activity.gross_exposure / activity.equity).tolist()) * 100
-
-
-@_metric(ACTIVITY_METRICS, "Fees paid", "money", "sum of the fills' fees, rebates deducted", "the log")
-def _fees_paid(activity: Activity) -> float | None:
-    return activity.fees
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Stop fills against their triggers",
-    "money",
-    "sum over the fills of stops of (trigger - fill price) · quantity · multiplier, for a short (fill price - trigger)",
-    "the log",
-)
-def _stop_cost(activity: Activity) -> float | None:
-    return activity.stops.cost
-
-
-@_metric(
-    ACTIVITY_METRICS,
-    "Stop fills, slippage only",
-    "money",
-    "the part caused by venue.slippage_bps; the rest is price movement past the trigger",
-    "the log",
-)
-def _stop_slippage(activity: Activity) -> float | None:
-    return activity.stops.slippage
+"""Measures of an `Activity`."""
+METRICS = {metric.name: metric for metric in (*CURVE_METRICS, *ACTIVITY_METRICS)}
 
 
 def tables() -> str:

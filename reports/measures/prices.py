@@ -31,12 +31,7 @@ class PriceSampler:
         self._samples: list[list[tuple[int, float]]] = [[] for _ in self._instruments]
         self._rows = 0
         count = len(self._instruments)
-        self._state: State = (
-            np.zeros(count, np.int64),
-            np.zeros(count, np.int64),
-            np.zeros(count),
-            np.full(count, -1),
-        )
+        self._state: State = (np.zeros(count, np.int64), np.zeros(count, np.int64), np.zeros(count), np.full(count, -1))
 
     def process(self, frame: Frame, total_rows: int) -> None:
         """Sample a frame as far as the desk has processed it. `total_rows` counts the rows of all frames so far."""
@@ -54,14 +49,11 @@ class PriceSampler:
         if not samples or samples[-1] != (time, price):
             samples.append((time, price))
 
-    def _add_last(self) -> None:
+    def prices(self) -> dict[str, tuple[Ints, Floats]]:
+        """Return the times and prices of the samples, by instrument."""
         ends, last_times, last_prices, _ = self._state
         for k in np.flatnonzero(ends).tolist():
             self._add(k, last_times.item(k), last_prices.item(k))
-
-    def prices(self) -> dict[str, tuple[Ints, Floats]]:
-        """Return the times and prices of the samples, by instrument."""
-        self._add_last()
         return {
             instrument: (np.array([time for time, _ in samples], np.int64), np.array([price for _, price in samples]))
             for instrument, samples in zip(self._instruments, self._samples, strict=True)
@@ -69,15 +61,10 @@ class PriceSampler:
 
     def write(self, path: Path) -> None:
         """Write the samples as Parquet: instrument, time (ns), price."""
-        self._add_last()
-        names, times, prices = [], [], []
-        for instrument, samples in zip(self._instruments, self._samples, strict=True):
-            for time, price in samples:
-                names.append(instrument)
-                times.append(time)
-                prices.append(price)
-        arrays = [pa.array(column, field.type) for column, field in zip((names, times, prices), SCHEMA, strict=True)]
-        pq.write_table(pa.Table.from_arrays(arrays, schema=SCHEMA), path, compression="zstd")
+        prices = self.prices()
+        names = [name for name, (times, _) in prices.items() for _ in times]
+        arrays = [names, *map(np.concatenate, zip(*prices.values(), strict=True))]
+        pq.write_table(pa.table(arrays, schema=SCHEMA), path, compression="zstd")
 
 
 @inlined

@@ -6,22 +6,23 @@ The core's `OpenTrade` decides where a round trip ends, so breakers, similar tra
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Literal, NamedTuple, get_args
 
 import numpy as np
 
-from quorum.agents.common.money import ZERO, exact
+from quorum.agents.common.money import ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.frame import Floats
-from quorum.reports.measures.stops import StopCosts, StopFills
+from quorum.reports.resting import level_of
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
+from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import Prices, RunDir
 
@@ -37,38 +38,57 @@ class Fill(NamedTuple):
     """Cash and positions after the fill: this instrument at the fill's price, others at their last mark."""
 
 
-class Adjustment(NamedTuple):
-    """Funding or an adjustment, and the position after it."""
+@dataclass
+class _Leg:
+    """The fills that increased a position, or those that reduced it."""
 
-    event: FundingPaid | PositionAdjusted
-    position: PositionChanged
+    quantity: Decimal = ZERO
+    value: Decimal = ZERO
+    orders: tuple[str, ...] = ()
+
+    def add(self, fill: OrderFilled, quantity: Decimal) -> None:
+        self.quantity += quantity
+        self.value += quantity * fill.price
+        self.orders += () if fill.order in self.orders else (fill.order,)
 
 
-class RoundTrip(NamedTuple):
+@dataclass
+class RoundTrip:
     """A position from its first fill to the one that closed it; `closed_at` is None while it is open."""
 
     instrument: str
     side: Literal["long", "short"]
     opened_at: int
-    closed_at: int | None
-    quantity: Decimal
+    multiplier: Decimal
+    closed_at: int | None = None
+    quantity: Decimal = ZERO
     """Largest quantity held."""
-    entry_price: Decimal
-    """Average price of the fills that increased the position."""
-    exit_price: Decimal | None
-    """Average price of the fills that reduced the position; None if there are none."""
-    gross: Decimal
+    gross: Decimal = ZERO
     """Realized result before fees, after funding and dust."""
-    fees: Decimal
-    entry_notional: Decimal
-    entry_orders: tuple[str, ...]
-    exit_orders: tuple[str, ...]
-    fills: int
+    fees: Decimal = ZERO
+    fills: int = 0
+    entries: _Leg = field(default_factory=_Leg)
+    exits: _Leg = field(default_factory=_Leg)
+
+    @property
+    def entry_price(self) -> Decimal:
+        """Average price of the fills that increased the position."""
+        return divide(self.entries.value, self.entries.quantity)
+
+    @property
+    def exit_price(self) -> Decimal | None:
+        """Average price of the fills that reduced the position; None if there are none."""
+        return divide(self.exits.value, self.exits.quantity) if self.exits.quantity else None
 
     @property
     def net(self) -> Decimal:
         """Realized result after fees."""
         return self.gross - self.fees
+
+    @property
+    def return_pct(self) -> Decimal | None:
+        """`net` in percent of the notional of the entries; None if they had none."""
+        return self.net / (self.entries.value * self.multiplier) * 100 if self.entries.value else None
 
 
 class Activity(NamedTuple):
@@ -78,16 +98,17 @@ class Activity(NamedTuple):
     """Result of each closed round trip after fees, in order of closing."""
     holding_ns: tuple[int, ...]
     """Holding time of each closed round trip."""
-    traded_notional: float
     fees: float
-    equity: Floats
-    gross_exposure: Floats
+    traded_notional: float = 0.0
+    equity: Floats = np.empty(0)
+    gross_exposure: Floats = np.empty(0)
     """Gross exposure at the same marks as `equity`."""
-    in_market_ns: int
-    span_ns: int
-    orders: int
-    fills: int
-    stops: StopCosts = StopCosts()
+    in_market_ns: int = 0
+    span_ns: int = 0
+    orders: int = 0
+    fills: int = 0
+    stop_cost: float = 0.0
+    stop_slippage: float = 0.0
 
 
 def iso(ns: int) -> str:
@@ -101,188 +122,126 @@ def parse_iso(text: str) -> int:
     return int(np.datetime64(text.removesuffix("Z"), "ns").astype(np.int64))
 
 
-def read_bookings(run: RunDir, book: Book, prices: Prices) -> Iterator[Fill | Adjustment]:
-    """Yield every fill, payment of funding and adjustment, in order.
-
-    Raises ArchiveError if the log accounts for a fill that its journal does not contain.
-    """
-    worth = _Worth(book, prices)
-    fills: Iterator[Booking] = run.events(JOURNAL, *get_args(Booking))
-    for position in run.events("portfolio", PositionChanged):
-        fill = next((fill for fill in fills if fill.id == position.cause), None)
-        if fill is None:
-            raise ArchiveError(
-                f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
-            )
-        worth.hold(position)
-        yield (
-            Fill(fill, position, worth.after(fill, position))
-            if isinstance(fill, OrderFilled)
-            else Adjustment(fill, position)
-        )
-
-
-class _Worth:
-    """Tracks the positions, to value the book at each fill."""
-
-    def __init__(self, book: Book, prices: Prices) -> None:
-        self.multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
-        self.prices = prices
-        self.open: dict[str, PositionChanged] = {}
-
-    def hold(self, position: PositionChanged) -> None:
-        self.open[position.instrument] = position
-        if not position.quantity:
-            del self.open[position.instrument]
-
-    def after(self, fill: OrderFilled, position: PositionChanged) -> Decimal:
-        worth = position.cash
-        for held in self.open.values():
-            price = fill.price if held is position else self._last_price(held, fill.occurred_at)
-            worth += price * held.quantity * self.multiplier[held.instrument]
-        return worth.quantize(EQUITY_STEP)
-
-    def _last_price(self, held: PositionChanged, at: int) -> Decimal:
-        times, values = self.prices[held.instrument]
-        index = int(np.searchsorted(times, at, side="right")) - 1
-        return exact(float(values[index])) if index >= 0 else held.average_price
-
-
-class _Building:
-    """A round trip in progress."""
-
-    def __init__(self, fill: Fill | Adjustment, side: Literal["long", "short"]) -> None:
-        self.instrument = fill.position.instrument
-        self.side = side
-        self.opened_at = fill.event.occurred_at
-        self.most = self.added = self.added_value = self.reduced = self.reduced_value = ZERO
-        self.gross = self.fees = ZERO
-        self.entry_orders: dict[str, None] = {}
-        self.exit_orders: dict[str, None] = {}
-        self.fills = 0
-
-    def add(self, fill: OrderFilled, quantity: Decimal, fee: Decimal, held: Decimal) -> None:
-        self.fills += 1
-        self.entry_orders[fill.order] = None
-        self.added += quantity
-        self.added_value += quantity * fill.price
-        self.fees += fee
-        self.most = max(self.most, held)
-
-    def reduce(self, fill: OrderFilled, quantity: Decimal, fee: Decimal, realised: Decimal) -> None:
-        self.fills += 1
-        self.exit_orders[fill.order] = None
-        self.reduced += quantity
-        self.reduced_value += quantity * fill.price
-        self.fees += fee
-        self.gross += realised
-
-    def done(self, closed_at: int | None, multiplier: Decimal) -> RoundTrip:
-        return RoundTrip(
-            instrument=self.instrument,
-            side=self.side,
-            opened_at=self.opened_at,
-            closed_at=closed_at,
-            quantity=self.most,
-            entry_price=self.added_value / self.added,
-            exit_price=self.reduced_value / self.reduced if self.reduced else None,
-            gross=self.gross,
-            fees=self.fees,
-            entry_notional=self.added_value * multiplier,
-            entry_orders=tuple(self.entry_orders),
-            exit_orders=tuple(self.exit_orders),
-            fills=self.fills,
-        )
-
-
 class Trading:
-    """Builds round trips and totals from fills, one at a time."""
+    """Builds round trips and totals from a run's bookings, one at a time."""
 
-    def __init__(self, book: Book) -> None:
+    def __init__(self, book: Book, orders: Mapping[str, OrderRequested]) -> None:
+        """Start flat. `orders` are those that were filled, as far as the log has them."""
         self.closed: list[RoundTrip] = []
-        self.traded_notional = ZERO
-        self.fees = self.funding = ZERO
         self.positions: dict[str, PositionChanged] = {}
         """The latest position, by instrument."""
+        self.multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
+        self.traded_notional = self.fees = self.funding = ZERO
         self.fills = self.maker_fills = 0
-        self.stops = StopFills(book)
-        self._multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
-        self._building: dict[str, _Building] = {}
+        self.stop_fills: Counter[str] = Counter()
+        """Number of fills by the kind of stop."""
+        self.stop_cost = self.stop_slippage = ZERO
+        """What all stops cost against their triggers, and the part of it that the venue's slippage caused."""
+        self._orders, self._slip = orders, exact(book.venue.slippage_bps) / 10_000
+        self._entered: dict[str, Decimal] = {}
+        """Price of the first fill of each entry."""
+        self._open: dict[str, RoundTrip] = {}
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
-        self._in_market_ns = 0
-        self._in_market_since: int | None = None
+        self._in_market_ns = self._in_market_since = 0
 
-    def add(self, fill: Fill) -> None:
-        """Add a fill. If it reverses a position, its fee belongs to the round trip that it ends."""
-        event, position = fill.event, fill.position
-        instrument, multiplier = position.instrument, self._multiplier[position.instrument]
-        self.positions[instrument] = position
-        self.fills += 1
-        self.maker_fills += event.liquidity == "maker"
-        self.fees += position.fee
-        self.traded_notional += event.quantity * event.price * multiplier
-        after = position.quantity
-        before = after - (event.quantity if event.side == "buy" else -event.quantity)
-        opposed = before and (before > 0) != (event.side == "buy")
-        closing = min(abs(before), event.quantity) if opposed else ZERO
-        if closing:
-            self._building[instrument].reduce(event, closing, position.fee, position.realised_pnl)
-        if self._trades[instrument].book(position) is not None:
-            self.closed.append(self._building.pop(instrument).done(event.occurred_at, multiplier))
-        opening = event.quantity - closing
-        if opening:
-            if instrument not in self._building:
-                self._building[instrument] = _Building(fill, "long" if after > 0 else "short")
-            self._building[instrument].add(event, opening, ZERO if closing else position.fee, abs(after))
-        self._follow_market(event.occurred_at)
+    def read(self, run: RunDir, prices: Prices) -> Iterator[Fill]:
+        """Add every fill, payment of funding and adjustment of a run, and yield the fills.
 
-    def adjust(self, adjustment: Adjustment) -> None:
-        """Add funding or an adjustment to its round trip. Funding that arrives late belongs to the one before."""
-        event, position = adjustment
-        name, after, at = position.instrument, position.quantity, event.occurred_at
+        Raises ArchiveError if the log accounts for a fill that its journal does not contain.
+        """
+        bookings: Iterator[Booking] = run.events(JOURNAL, *get_args(Booking))
+        for position in run.events("portfolio", PositionChanged):
+            event = next((each for each in bookings if each.id == position.cause), None)
+            if event is None:
+                raise ArchiveError(
+                    f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
+                )
+            self.add(event, position)
+            if isinstance(event, OrderFilled):
+                yield Fill(event, position, self._equity(event, position, prices))
+
+    def add(self, event: Booking, position: PositionChanged) -> None:
+        """Add a booking. The fee of a fill that reverses a position belongs to the round trip that it ends."""
+        name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
-        self.funding += event.amount if isinstance(event, FundingPaid) else ZERO
-        building, has_ended = self._building.get(name), self._trades[name].book(position) is not None
-        if isinstance(event, FundingPaid) and (building is None or at < building.opened_at):
-            for i in reversed(range(len(self.closed))):
-                trip = self.closed[i]
-                if trip.instrument == name and trip.opened_at <= at:
-                    self.closed[i] = trip._replace(gross=trip.gross + position.realised_pnl)
-                    return
-        if building is not None:
-            building.gross += position.realised_pnl
-            if has_ended:
-                self.closed.append(self._building.pop(name).done(at, self._multiplier[name]))
-        if after and name not in self._building:  # an executor's mistake, which has tripped a breaker
-            building = self._building[name] = _Building(adjustment, "long" if after > 0 else "short")
-            building.most = building.added = abs(after)
-            building.added_value = abs(after) * position.average_price
-        self._follow_market(at)
-
-    def _follow_market(self, at: int) -> None:
-        if self._building and self._in_market_since is None:
+        if not self._open:
             self._in_market_since = at
-        elif not self._building and self._in_market_since is not None:
+        trip, has_ended = self._open.get(name), self._trades[name].book(position) is not None
+        if isinstance(event, FundingPaid):
+            self.funding += event.amount
+            if trip is None or at < trip.opened_at:  # funding that arrives late belongs to the round trip before
+                trip = next((x for x in reversed(self.closed) if x.instrument == name and x.opened_at <= at), trip)
+        if trip:
+            trip.gross += position.realised_pnl
+        if has_ended:
+            self.closed.append(self._open.pop(name))
+            self.closed[-1].closed_at = at
+        if held and name not in self._open:
+            self._open[name] = RoundTrip(name, "long" if held > 0 else "short", at, self.multiplier[name])
+            if not isinstance(event, OrderFilled):  # an executor's mistake, which has tripped a breaker
+                self._open[name].quantity = abs(held)
+                self._open[name].entries = _Leg(abs(held), abs(held) * position.average_price)
+        if not self._open:
             self._in_market_ns += at - self._in_market_since
-            self._in_market_since = None
+        if isinstance(event, OrderFilled):
+            self._add_fill(event, position, trip or self._open[name])
+
+    def _add_fill(self, fill: OrderFilled, position: PositionChanged, trip: RoundTrip) -> None:
+        """Add a fill to `trip`, and what it leaves beyond flat to the next round trip."""
+        way, size = 1 if fill.side == "buy" else -1, fill.quantity * trip.multiplier
+        closing = min(max(ZERO, fill.quantity - way * position.quantity), fill.quantity)
+        trip.fees += position.fee
+        if closing:
+            trip.fills += 1
+            trip.exits.add(fill, closing)
+        if closing < fill.quantity:
+            trip = self._open[trip.instrument]
+            trip.fills, trip.quantity = trip.fills + 1, max(trip.quantity, abs(position.quantity))
+            trip.entries.add(fill, fill.quantity - closing)
+        self.fills += 1
+        self.maker_fills += fill.liquidity == "maker"
+        self.fees += position.fee
+        self.traded_notional += size * fill.price
+        order = self._orders.get(fill.order)
+        if order and order.role == "entry":
+            self._entered.setdefault(order.id, fill.price)
+        if order and order.order_type == "stop" and (trigger := self.trigger(order)) is not None:
+            self.stop_fills[order.purpose] += 1
+            self.stop_cost += way * (fill.price - trigger) * size
+            self.stop_slippage += fill.price * self._slip * size
+
+    def trigger(self, order: OrderRequested) -> Decimal | None:
+        """Return the trigger of a stop or target. A distance is measured from the first fill of its entry."""
+        return level_of(order, self._entered.get(order.protects)) if order.trigger_distance else order.trigger_price
+
+    def _equity(self, fill: OrderFilled, position: PositionChanged, prices: Prices) -> Decimal:
+        equity = position.cash
+        for name in self._open:
+            held, price = self.positions[name], fill.price
+            if held is not position:
+                times, values = prices[name]
+                index = int(np.searchsorted(times, fill.occurred_at, side="right")) - 1
+                price = exact(float(values[index])) if index >= 0 else held.average_price
+            equity += price * held.quantity * self.multiplier[name]
+        return equity.quantize(EQUITY_STEP)
 
     def open(self) -> list[RoundTrip]:
         """Return the round trips that are still open."""
-        return [b.done(None, self._multiplier[name]) for name, b in sorted(self._building.items())]
+        return [self._open[name] for name in sorted(self._open)]
 
     def activity(self, equity: Floats, gross_exposure: Floats, orders: int, start: int, end: int) -> Activity:
         """Return the totals from `start` to `end`, in ns. `equity` and `gross_exposure` cover the same time."""
-        still_open = 0 if self._in_market_since is None else max(0, end - self._in_market_since)
         return Activity(
             nets=tuple(float(trip.net) for trip in self.closed),
             holding_ns=tuple(trip.closed_at - trip.opened_at for trip in self.closed if trip.closed_at),
-            traded_notional=float(self.traded_notional),
             fees=float(self.fees),
+            traded_notional=float(self.traded_notional),
             equity=equity,
             gross_exposure=gross_exposure,
-            in_market_ns=self._in_market_ns + still_open,
+            in_market_ns=self._in_market_ns + (max(0, end - self._in_market_since) if self._open else 0),
             span_ns=end - start,
             orders=orders,
             fills=self.fills,
-            stops=self.stops.total(),
+            stop_cost=float(self.stop_cost),
+            stop_slippage=float(self.stop_slippage),
         )

@@ -13,7 +13,7 @@ from quorum.agents.common.changes import differences
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.answers import Coverage
-from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
+from quorum.reports.measures.metrics import METRICS
 from quorum.reports.measures.trades import parse_iso
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
 from quorum.schemas.book.book import Book
@@ -22,7 +22,6 @@ from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.rundir import SUMMARY, RunDir, open_run
 
-METRICS = {metric.name: metric for metric in (*CURVE_METRICS, *ACTIVITY_METRICS)}
 VALUE_CHARS = 100
 
 

@@ -56,7 +56,7 @@ def numbered_trades(results: Results) -> list[Listed]:
     trips = sorted([*results.trading.closed, *results.trading.open()], key=lambda t: (t.opened_at, t.instrument))
     why = results.reasons.why
     return [
-        Listed(n, trip, why(trip.entry_orders[0]), results.reasons.why_closed(trip.exit_orders))
+        Listed(n, trip, why(trip.entries.orders[0]), results.reasons.why_closed(trip.exits.orders))
         for n, trip in enumerate(trips, start=1)
     ]
 
@@ -248,13 +248,12 @@ def _hover(trade: Listed, end: Literal["entry", "exit"]) -> str:
     trip = trade.trip
     if end == "entry":
         head = f"#{trade.number} {trip.side} {price(trip.quantity)} at {price(trip.entry_price)}"
-        lines, orders = _wrapped(trade.why_entered), trip.entry_orders
+        lines, orders = _wrapped(trade.why_entered), trip.entries.orders
     else:
         held = span((trip.closed_at or trip.opened_at) - trip.opened_at)
         head = f"#{trade.number} closed at {price(trip.exit_price)} after {held}"
-        earned = trip.net / trip.entry_notional * 100 if trip.entry_notional else None
-        result = f"{signed(trip.net)} after fees ({percent(earned)})"
-        lines, orders = [result, *_wrapped(trade.why_exited)], trip.exit_orders
+        result = f"{signed(trip.net)} after fees ({percent(trip.return_pct)})"
+        lines, orders = [result, *_wrapped(trade.why_exited)], trip.exits.orders
     tail = [f"order {short_id(orders[0])}"] if orders else []
     return "<br>".join([f"<b>{escape(head)}</b>", *map(escape, [*lines, *tail])])
 

@@ -24,12 +24,12 @@ from markupsafe import Markup
 
 from quorum import formats
 from quorum.reports.explain.evidence import Evidence, gather
+from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.reports.measures.trades import RoundTrip
-from quorum.reports.measures.untraded import why_silent
 from quorum.reports.pages.attribution.tables import TITLES, attribute
 from quorum.reports.pages.figures import Listed, figure, numbered_trades, reliability_figure
 from quorum.reports.pages.lessons import lessons_section
@@ -193,13 +193,13 @@ def _policy(*scripts: bytes) -> str:
 
 
 def _explained(results: Results, trades: Sequence[Listed]) -> list[Explained]:
-    orders = [id for trade in trades for id in (*trade.trip.entry_orders, *trade.trip.exit_orders)]
+    orders = [id for trade in trades for id in (*trade.trip.entries.orders, *trade.trip.exits.orders)]
     evidence = gather(results.run, results.reasons, orders)
 
     def of(ids: Sequence[str]) -> list[Evidence]:
         return [evidence[id] for id in ids if id in evidence]
 
-    return [Explained(t, of(t.trip.entry_orders), of(t.trip.exit_orders)) for t in trades]
+    return [Explained(t, of(t.trip.entries.orders), of(t.trip.exits.orders)) for t in trades]
 
 
 def chosen(trips: Sequence[RoundTrip]) -> list[int]:
@@ -214,7 +214,7 @@ def chosen(trips: Sequence[RoundTrip]) -> list[int]:
 def _context(results: Results) -> dict[str, Any]:
     summary, run = results.summary, results.run
     texts: dict[str, Text] = run.pick(
-        JOURNAL, {event.cause for event in results.signals.rejected_texts}, TweetPosted, NewsPublished
+        JOURNAL, {event.cause for event in results.decisions.kept_out}, TweetPosted, NewsPublished
     )
     return {
         "s": summary,
@@ -230,10 +230,10 @@ def _context(results: Results) -> dict[str, Any]:
         "trades_each": TRADES_LISTED,
         "listed": LISTED,
         "fills_listed": FILLS_LISTED,
-        "refusals": results.rulings.refusals,
-        "proposals": run.pick("proposals", {r.proposal for r in results.rulings.refusals}, TradeProposed),
-        "breakers": results.rulings.breakers,
-        "kept_out": results.signals.rejected_texts,
+        "refusals": results.decisions.refusals,
+        "proposals": run.pick("proposals", {r.proposal for r in results.decisions.refusals}, TradeProposed),
+        "breakers": results.decisions.breakers,
+        "kept_out": results.decisions.kept_out,
         "texts": texts,
         "lessons": lessons_section(run, results.book),
         "candidates": rollout_section(run, results.book),
@@ -316,20 +316,21 @@ def _certainty(results: Results) -> Iterator[str]:
 
 def _costs(results: Results) -> str:
     """Return what the simulated exchange charged, and what the stops cost."""
-    venue, stops, currency = results.book.venue, results.trading.stops.total(), results.summary.currency
-    maker = f"{venue.maker_bps:g} bps maker fee" if results.trading.maker_fills else "no maker fills"
+    venue, trading, currency = results.book.venue, results.trading, results.summary.currency
+    maker = f"{venue.maker_bps:g} bps maker fee" if trading.maker_fills else "no maker fills"
     share = "any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume"
     text = (
         f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.slippage_bps:g} bps slippage,"
         f" {venue.latency_ms} ms latency each way, {share}."
     )
-    if not stops.fills:
+    kinds, cost, slippage = trading.stop_fills, float(trading.stop_cost), float(trading.stop_slippage)
+    if not kinds:
         return text
-    fills = "1 stop fill" if stops.fills == 1 else f"{stops.fills:,} stop fills"
-    if (kinds := results.trading.stops.kinds).keys() != {"stop"}:
+    fills = "1 stop fill" if kinds.total() == 1 else f"{kinds.total():,} stop fills"
+    if kinds.keys() != {"stop"}:
         fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"
     return (
-        f"{text} {fills} cost {formats.number(stops.cost)} {currency} against the trigger:"
-        f" {formats.number(stops.slippage)} slippage, and {formats.number(stops.cost - stops.slippage)} because the"
+        f"{text} {fills} cost {formats.number(cost)} {currency} against the trigger:"
+        f" {formats.number(slippage)} slippage, and {formats.number(cost - slippage)} because the"
         f" price ran past it (venue.stop_overrun_pct is {venue.stop_overrun_pct:g})."
     )

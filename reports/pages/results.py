@@ -2,40 +2,36 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, cast
+from collections.abc import Iterable
+from typing import Any, NamedTuple
 
 import msgspec
 
 from quorum.agents.frame import Floats
 from quorum.reports.explain.evidence import Reasons
+from quorum.reports.measures import caveats
 from quorum.reports.measures.calibration import calibrations
-from quorum.reports.measures.caveats import cold_start, debt_caveats, of_lake, of_trading
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown
 from quorum.reports.measures.decisions import (
+    Decisions,
     ModelRecord,
     QuestionRecord,
     RiskRecord,
-    Rulings,
-    Signals,
     TextRecord,
-    complete,
-    read_models,
-    read_rulings,
-    read_signals,
+    read_decisions,
 )
-from quorum.reports.measures.derivatives import Derivatives
-from quorum.reports.measures.markets.unmodeled import Noted, unmodeled
-from quorum.reports.measures.marks import Marks, Priced, curve_of, marks_of, marks_until
+from quorum.reports.measures.marks import Marks, Priced, curve_of, marks_of
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
-from quorum.reports.measures.standstill import Stop, TradingWatch
-from quorum.reports.measures.trades import Adjustment, Fill, Trading, iso, parse_iso, read_bookings
-from quorum.reports.pages.deciders import decided_by, of_failures
+from quorum.reports.measures.trades import Fill, Trading, iso, parse_iso
+from quorum.reports.measures.unmodeled import unmodeled
+from quorum.reports.measures.watch import Derivatives, Stop, TradingWatch
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged
 from quorum.schemas.events.control import ClockTicked
-from quorum.storage.log import JOURNAL, LogMode
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.storage.log import JOURNAL, LogMode, NoLog
 from quorum.storage.rundir import Prices, RunDir
 from quorum.storage.trials import Trial, trial_of
 
@@ -43,7 +39,7 @@ Values = dict[str, float | None]
 NO_EVENT = "the run read no events, so there is nothing to report"
 
 
-class DrawdownSpan(msgspec.Struct, kw_only=True):
+class DrawdownSpan(msgspec.Struct):
     """Times of the deepest drawdown. `recovered_at` is null if the run ended below its peak."""
 
     peak_at: str
@@ -122,8 +118,7 @@ class Results(NamedTuple):
     trading: Trading
     reasons: Reasons
     """Reasons for every order that was filled."""
-    signals: Signals
-    rulings: Rulings
+    decisions: Decisions
     outcomes: list[OutcomeMeasured]
     summary: Summary
 
@@ -133,84 +128,92 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
 
     For a run that kept only its decisions, `facts` must contain `started_at`, in ns.
     """
-    book, prices, facts, log_mode = run.book(), run.prices(), dict(facts), run.log_mode()
+    book, prices, facts, is_full = run.book(), run.prices(), dict(facts), run.log_mode() == "full"
     priced, watch = priced_of(prices), TradingWatch.read(run)
     marks = _read_marks(run, book, prices, priced, facts.pop("started_at", None))
     start, end = int(marks.times[0]), int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
     reasons = Reasons.read(run, {position.order for position in run.events("portfolio", PositionChanged)})
-    bookings = list(read_bookings(run, book, prices))
-    fills = [each for each in bookings if isinstance(each, Fill)]
-    trading = _trading(book, bookings, reasons)
-    instruments = tuple(instrument.id for instrument in book.instruments)
-    held = buy_and_hold(marks.times, prices, instruments, float(book.cash), book.venue.taker_bps)
+    trading = Trading(book, reasons.orders)
+    fills = list(trading.read(run, prices))
+    held = buy_and_hold(marks.times, prices, book)
     curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
-    held_curve = curve_of(book, priced, marks.times, held)
-    signals, rulings = read_signals(run), read_rulings(run)
-    outcomes = list(run.events("portfolio", OutcomeMeasured)) if log_mode == "full" else []
-    measured = calibrations(outcomes)
-    models = read_models(run, measured) if log_mode == "full" else None
-    questions = None if models is None else complete(signals.questions, models, measured)
-    orders, traded_to = run.counts("orders").get("OrderRequested", 0), end if stopped_at is None else stopped_at
-    count = marks_until(marks.times, traded_to)
-    activity = trading.activity(marks.equity[:count], marks.gross_exposure[:count], orders, start, traded_to)
+    outcomes = list(run.events("portfolio", OutcomeMeasured)) if is_full else []
+    decisions = read_decisions(run, calibrations(outcomes))
+    votes = decisions if is_full else None
+    orders, count = run.counts("orders").get("OrderRequested", 0), len(curve.times)
+    traded_to = end if stopped_at is None else stopped_at
+    activity = trading.activity(curve.values, marks.gross_exposure[:count], orders, start, traded_to)
+    debts = caveats.debt_caveats(marks, book.currency, has_margin=book.has_derivatives)
+    fall = deepest_drawdown(marks.times, marks.equity)
     summary = Summary(
-        book=book.name,
-        currency=book.currency,
-        instruments=instruments,
-        start=iso(start),
-        end=iso(end),
-        days=days(start, end),
-        interrupted=bool(facts.pop("interrupted", False)),
-        log=log_mode,
-        log_sha256=str(facts.pop("log_sha256", "")),
-        start_equity=float(marks.equity[0]),
+        **_ended(book, watch, prices, (start, end), orders, votes, facts, debts),
+        log=run.log_mode(),
         end_equity=float(marks.equity[-1]),
-        decided_by=decided_by(book, questions),
-        caveats=(
-            *debt_caveats(marks, book.currency, has_margin=book.has_derivatives),
-            *of_trading(book, watch, orders, questions, (start, end)),
-            *unmodeled(book, watch, prices, cast("Noted", facts.get("unmodeled", {}))).values(),
-            *of_failures(book, questions, models, facts),
-            *cold_start(book, start, facts),
-            *of_lake(facts),
-        ),
-        stopped=watch.stop(start, end),
-        derivatives=watch.derivatives.totals(book),
         open_trades=len(trading.open()),
         metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
-        buy_and_hold=measure(CURVE_METRICS, held_curve),
-        max_drawdown=_drawdown_span(marks),
-        models=models,
-        questions=questions,
-        texts=signals.texts if log_mode == "full" else None,
-        risk=rulings.record,
-        timing=dict(sorted(facts.pop("timing", {}).items())),  # type: ignore[attr-defined] # the host passes a dict
-        run=facts,
+        buy_and_hold=measure(CURVE_METRICS, curve_of(book, priced, marks.times, held)),
+        max_drawdown=fall
+        and DrawdownSpan(iso(fall.peak_at), iso(fall.trough_at), iso(fall.recovered_at) if fall.recovered_at else None),
+        models=votes.models if votes else None,
+        questions=votes.questions if votes else None,
+        texts=votes.texts if votes else None,
+        risk=decisions.risk,
     )
-    return Results(run, book, prices, marks, held, curve, fills, trading, reasons, signals, rulings, outcomes, summary)
+    return Results(run, book, prices, marks, held, curve, fills, trading, reasons, decisions, outcomes, summary)
+
+
+def unlogged(
+    book: Book, log: NoLog, watch: TradingWatch, prices: Prices, end: int, equity: float, facts: dict[str, object]
+) -> Unlogged:
+    """Return the summary of a run without a log, which ended at `end` with this equity."""
+    orders, span = log.counts[OrderRequested], (max(log.started_at or 0, priced_of(prices).first), end)
+    fields = _ended(book, watch, prices, span, orders, None, facts, caveats.final_debt(equity, book.currency))
+    return Unlogged(**fields, log="none", end_equity=equity, orders=orders, fills=log.counts[OrderFilled])
+
+
+def _ended(
+    book: Book,
+    watch: TradingWatch,
+    prices: Prices,
+    span: tuple[int, int],
+    orders: int,
+    votes: Decisions | None,
+    facts: dict[str, Any],
+    debts: Iterable[str],
+) -> dict[str, Any]:
+    """Return the fields of a summary that need no log. `votes` is None unless the log has them."""
+    (start, end), (questions, models) = span, (votes.questions, votes.models) if votes else (None, None)
+    return {
+        "book": book.name,
+        "currency": book.currency,
+        "instruments": tuple(instrument.id for instrument in book.instruments),
+        "start": iso(start),
+        "end": iso(end),
+        "days": round((end - start) / NS_PER_DAY, 6),
+        "interrupted": bool(facts.get("interrupted")),
+        "log_sha256": facts.get("log_sha256", ""),
+        "start_equity": float(book.cash),
+        "decided_by": caveats.decided_by(book, questions),
+        "caveats": (
+            *debts,
+            *caveats.of_trading(book, watch, orders, questions, span),
+            *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
+            *caveats.of_failures(book, questions, models, facts),
+            *caveats.cold_start(book, start, facts),
+            *caveats.of_lake(facts),
+        ),
+        "stopped": watch.stop(start, end),
+        "derivatives": watch.derivatives(book),
+        "run": {name: fact for name, fact in facts.items() if name not in ("interrupted", "log_sha256", "timing")},
+        "timing": dict(sorted(facts.get("timing", {}).items())),
+    }
 
 
 def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
     """Return a run's entry in the log of trials."""
     fills = summary.fills if isinstance(summary, Unlogged) else int(summary.metrics.get("fills") or 0)
     return trial_of(book, parse_iso(summary.start), parse_iso(summary.end), fills, summary.end_equity)
-
-
-def days(start: int, end: int) -> float:
-    """Return the time between two times in ns, in days."""
-    return round((end - start) / NS_PER_DAY, 6)
-
-
-def _drawdown_span(marks: Marks) -> DrawdownSpan | None:
-    deepest = deepest_drawdown(marks.times, marks.equity)
-    if deepest is None:
-        return None
-    return DrawdownSpan(
-        peak_at=iso(deepest.peak_at),
-        trough_at=iso(deepest.trough_at),
-        recovered_at=None if deepest.recovered_at is None else iso(deepest.recovered_at),
-    )
 
 
 def priced_of(prices: Prices) -> Priced:
@@ -224,14 +227,3 @@ def _read_marks(run: RunDir, book: Book, prices: Prices, priced: Priced, started
         raise ArchiveError(f"{run.root}: {NO_EVENT}")
     closes = {name: float(sampled[-1]) for name, (_, sampled) in prices.items()}
     return marks_of(run.events("portfolio", EquityMarked, PositionChanged), book, first, priced, closes)
-
-
-def _trading(book: Book, bookings: list[Fill | Adjustment], reasons: Reasons) -> Trading:
-    trading = Trading(book)
-    for each in bookings:
-        if isinstance(each, Fill):
-            trading.add(each)
-            trading.stops.add(each.event, reasons.orders.get(each.event.order))
-        else:
-            trading.adjust(each)
-    return trading

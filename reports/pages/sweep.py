@@ -13,9 +13,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
-from quorum.reports.measures.comparison import HOW_RANKED, ranked, sweep_caveats
 from quorum.reports.measures.metrics import CURVE_METRICS
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.outcome import HOW_RANKED, Outcome, ranked, sweep_caveats
 from quorum.reports.pages.page import write_page
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar

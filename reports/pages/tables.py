@@ -97,8 +97,8 @@ def round_trip_rows(results: Results) -> Iterator[Row]:
             _rounded(trip.net / trip.entry_notional * 100) if is_closed and trip.entry_notional else None,
             inert(why_entered),
             inert(why_exited),
-            " ".join(trip.entry_orders),
-            " ".join(trip.exit_orders),
+            " ".join(trip.entries.orders),
+            " ".join(trip.exits.orders),
         )
 
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from copy import copy
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, get_args
 
 from msgspec.structs import replace
 
@@ -14,14 +12,9 @@ from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding, liquidation_price
 from quorum.agents.common.money import ZERO, add, exact, multiply, plain, subtract, to_cent
 from quorum.agents.state.voting import is_voided, voting_setup
+from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import Projection
-from quorum.reports.state import (
-    BookState,
-    InstrumentState,
-    Margin,
-    OpenQuestion,
-    QuestionEnd,
-)
+from quorum.reports.state import BookState, InstrumentState, Margin, OpenQuestion, QuestionEnd
 from quorum.reports.timeline.market import Market
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
@@ -260,18 +253,4 @@ class Valuation:
 
 
 _MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed
-_HANDLERS: dict[type[Event], Callable[[Valuation, Any], None]] = {
-    lifecycle.BookChanged: Valuation.on_book_changed,
-    control.RulesChanged: Valuation.on_rules_changed,
-    control.BookResumed: Valuation.on_book_resumed,
-    verdicts.VerdictRequested: Valuation.on_verdict_requested,
-    verdicts.VerdictGiven: Valuation.on_verdict,
-    verdicts.VerdictFailed: Valuation.on_verdict,
-    **dict.fromkeys(get_args(QuestionEnd), Valuation.on_question_ended),
-    ModelStageChanged: Valuation.on_model_stage_changed,
-    decisions.PositionWanted: Valuation.on_position_wanted,
-    PredictionExpired: Valuation.on_prediction_expired,
-    decisions.RuleFailed: Valuation.on_rule_failed,
-    decisions.BreakerReset: Valuation.on_breaker_reset,
-    accounting.EquityMarked: Valuation.on_equity_marked,
-}
+_HANDLERS = handlers_of(Valuation)

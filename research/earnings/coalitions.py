@@ -21,7 +21,7 @@ from quorum.replay.cassette.gateway import ReplayGateway, load_asked
 from quorum.replay.cassette.recorded import NO_ANSWERS, RecordedVerdicts, Verdict
 from quorum.replay.cassette.shared import SharedGateway
 from quorum.replay.sweep import Sources
-from quorum.reports.measures.standstill import TradingWatch
+from quorum.reports.measures.watch import TradingWatch
 from quorum.research.earnings.orders import OrderLog, Orders
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book

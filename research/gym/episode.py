@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.replay.backtest import Backtest, Data
-from quorum.reports.measures.standstill import TradingWatch
+from quorum.reports.measures.watch import TradingWatch
 from quorum.research.gym.market import Market
 from quorum.research.gym.observation import Observation, Observer
 from quorum.schemas.base import Event, market_id

@@ -12,9 +12,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.formats import moment
-from quorum.reports.measures.metrics import CONVENTION, Metric, measure
+from quorum.reports.measures.metrics import METRICS, Metric, measure
 from quorum.reports.measures.trades import Activity
-from quorum.reports.pages.compare import METRICS, Finished, MetricPair
+from quorum.reports.pages.compare import Finished, MetricPair
 from quorum.research.imported.freqtrade import read_freqtrade
 from quorum.research.imported.nautilus import read_nautilus
 from quorum.research.imported.trades import Backtest, Row, Trade, finite, read_csv, symbol_of, time_ns
@@ -37,8 +37,8 @@ _OF_TRADES = (
     " average_holding_s"
 )
 MEASURES = (
-    Metric("net_profit", "Net profit", "money", "sum of the results", CONVENTION, "", lambda each: fsum(each.nets)),
-    Metric("closed_drawdown", "Drawdown", "money", "largest fall of that sum", CONVENTION, "", _drawdown),
+    Metric("net_profit", "Net profit", "money", "sum of the results", lambda each: fsum(each.nets)),
+    Metric("closed_drawdown", "Drawdown", "money", "largest fall of that sum", _drawdown),
     *(METRICS[name] for name in _OF_TRADES.split()),
 )
 
@@ -150,8 +150,7 @@ def _match(either: Trade, a: Trade | None, b: Trade | None) -> Match:
 def _measured(trades: Sequence[Trade]) -> dict[str, float | None]:
     closed = sorted(((each.closed_at, each) for each in trades if each.closed_at), key=lambda pair: pair[0])
     nets, held = tuple(each.net for _, each in closed), tuple(at - each.opened_at for at, each in closed)
-    fees, unknown = fsum(each.fees for _, each in closed), np.empty(0)
-    return measure(MEASURES, Activity(nets, held, 0.0, fees, unknown, unknown, 0, 0, 0, 0))
+    return measure(MEASURES, Activity(nets, held, fsum(each.fees for _, each in closed)))
 
 
 def _parts(matches: Sequence[Match]) -> dict[str, float]:

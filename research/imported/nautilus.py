@@ -25,7 +25,7 @@ class _Fill(NamedTuple):
     change: Decimal
     """Signed quantity. It is exact, so that a closed position is zero."""
     price: float
-    fee_per_unit: float
+    fee: float
     currencies: tuple[str, str]
 
 
@@ -59,20 +59,20 @@ def _fill(row: Row) -> _Fill:
         order=row.get("client_order_id", ""),
         change=Decimal(row["last_qty"]) * (1 if side == "BUY" else -1),
         price=finite(row["last_px"]),
-        fee_per_unit=finite(fee) / quantity,
+        fee=finite(fee),
         currencies=(row["currency"], paid_in),
     )
 
 
 def _round_trips(fills: Iterable[_Fill]) -> Iterator[list[_Fill]]:
-    """Yield the fills from flat to flat. One that reverses the position is split between two round trips."""
+    """Yield the fills from flat to flat. As in a run, a reversal is split, and the trip that it ends pays the fee."""
     trip: list[_Fill] = []
     held = Decimal(0)
     for fill in fills:
         before, held = held, held + fill.change
         if before and before * held <= 0:
             yield [*trip, fill._replace(change=-before)]
-            trip = [fill._replace(change=held)] if held else []
+            trip = [fill._replace(change=held, fee=0.0)] if held else []
         else:
             trip.append(fill)
     if trip:
@@ -83,7 +83,7 @@ def _trade(name: str, fills: Sequence[_Fill], multiplier: float) -> Trade:
     held = list(accumulate(fill.change for fill in fills))
     entries = [(float(fill.change), fill.price) for fill in fills if fill.change * held[0] > 0]
     exits = [(float(fill.change), fill.price) for fill in fills if fill.change * held[0] < 0]
-    fees = fsum(abs(float(fill.change)) * fill.fee_per_unit for fill in fills)
+    fees = fsum(fill.fee for fill in fills)
     return Trade(
         instrument=name,
         side="long" if held[0] > 0 else "short",

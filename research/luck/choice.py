@@ -19,9 +19,8 @@ from quorum.agents.frame import Floats, Ints
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.plain import check_plain
 from quorum.reports.measures.caveats import of_intervals
-from quorum.reports.measures.comparison import ranked
 from quorum.reports.measures.curves import counted_days, returns_on, returns_per_year
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.outcome import Outcome, ranked
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import priced_of, trial_of_run
 from quorum.research.luck.verdict import Verdict, judge

@@ -14,8 +14,7 @@ from quorum.agents.frame import Floats
 from quorum.formats import day
 from quorum.replay.cassette.find import asked_outside
 from quorum.reports.measures.caveats import of_intervals
-from quorum.reports.measures.comparison import sweep_caveats
-from quorum.reports.measures.outcome import Outcome, Setting
+from quorum.reports.measures.outcome import Outcome, Setting, sweep_caveats
 from quorum.research.luck.choice import Choice, Chosen, hindsight_caveats
 from quorum.research.luck.verdict import Verdict
 from quorum.research.matrix.experiment import Findings

@@ -7,9 +7,9 @@ from decimal import Decimal
 import pytest
 
 from quorum.agents.common import seen
-from quorum.reports.measures.trades import Adjustment, Fill, Trading
+from quorum.reports.measures.trades import Trading
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
+from quorum.schemas.events.execution import Booking, FundingPaid, PositionAdjusted
 from tests.agents.answers import filled, proposal
 from tests.agents.builders import BTC, clock, make_input
 from tests.agents.scene import cancels, kinds, only
@@ -40,7 +40,7 @@ def test_a_fee_in_the_coin_leaves_the_venues_balances_and_the_exit_sells_what_is
 
 def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> None:
     scene = order_scene()
-    orders, trading = approve_entry(scene, "buy", "2"), Trading(scene.desk.book)
+    orders, trading = approve_entry(scene, "buy", "2"), Trading(scene.desk.book, {})
     events: list[Booking] = [
         filled(orders["entry"], 100, fee="0.2"),
         adjusted(1, "-0.002", 100, orders["entry"].id),
@@ -51,10 +51,7 @@ def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> 
     ]
     for event in events:
         after = only(PositionChanged, scene.send(event))
-        if isinstance(event, OrderFilled):
-            trading.add(Fill(event, after, Decimal(0)))
-        else:
-            trading.adjust(Adjustment(event, after))
+        trading.add(event, after)
     assert cancels(scene.emitted) == {orders["stop"].id, orders["target"].id}
     assert "AlertRaised" not in kinds(scene.emitted)
     assert [trip.net for trip in trading.closed] == [after.cash - 100_000] == [-200 - 3 + Decimal("179.1") + 1]

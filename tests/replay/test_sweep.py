@@ -12,10 +12,8 @@ import yaml
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings as RunSettings
 from quorum.replay.sweep import Sources, book_with, settings_of, sweep
-from quorum.reports.measures.comparison import ranked, without_effect
-from quorum.reports.measures.outcome import Outcome
-from quorum.reports.measures.standstill import Stop
-from quorum.reports.measures.unused import SettingsWatch
+from quorum.reports.measures.outcome import Outcome, SettingsWatch, ranked, without_effect
+from quorum.reports.measures.watch import Stop
 from quorum.reports.pages.results import Summary
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeProposed

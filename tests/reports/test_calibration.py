@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.reports.measures.calibration import calibration_of, calibrations
-from quorum.reports.measures.decisions import complete, read_models, read_signals
+from quorum.reports.measures.decisions import read_decisions
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import QuestionScreened
 from quorum.schemas.events.verdicts import VerdictGiven
@@ -123,7 +123,7 @@ def test_screen_savings_use_the_mean_cost_of_the_spared_models(
 ) -> None:
     run = screened_run(tmp_path, costs)
     measured = calibrations(run.events("portfolio", OutcomeMeasured))
-    questions = complete(read_signals(run).questions, read_models(run, measured), measured)
+    questions = read_decisions(run, measured).questions
     assert (questions.screened, questions.calls_saved) == (3, {"large": 3, "small": 3})
     assert questions.usd_saved == saved
     assert questions.calibration is None

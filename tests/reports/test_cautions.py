@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorum.reports.measures.cautions import cautions
+from quorum.reports.measures.caveats import cautions
 from quorum.schemas.book.parse import parse_book
 from quorum.storage.archive.sources import open_archive
 from tests.replay.archives import BTC, archive, bar, tweet

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+from decimal import Decimal
 from math import isclose, prod
 
 import numpy as np
@@ -10,6 +11,8 @@ from hypothesis import strategies as st
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.measures.curves import buy_and_hold, daily_returns, deepest_drawdown, drawdowns, monthly_returns
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.book.book import VenueSettings
+from tests.replay.fake_run import book_of
 
 HOUR = 3600 * NS_PER_S
 MONDAY = 17_168 * NS_PER_DAY  # 2017-01-02
@@ -102,7 +105,9 @@ def test_drawdowns_of_positive_equity_are_between_zero_and_one(values: list[floa
 
 def test_buy_and_hold_pays_one_fee_and_holds_cash_until_the_first_price() -> None:
     prices = {"A": (at(0, 24), worth(10, 20)), "B": (at(24), worth(5.0))}
-    held = buy_and_hold(at(0, 1, 24), prices, ("A", "B", "C"), 3000, 10)
+    held = buy_and_hold(
+        at(0, 1, 24), prices, book_of("A", "B", "C", cash=Decimal(3000), venue=VenueSettings(taker_bps=10))
+    )
     assert held == pytest.approx([3000, 1000 / 1.001 + 2000, 2000 / 1.001 + 1000 / 1.001 + 1000])
 
 

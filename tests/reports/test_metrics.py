@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 from quorum.reports.measures import metrics
 from quorum.reports.measures.curves import Curve, daily_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, Metric, measure
-from quorum.reports.measures.stops import StopCosts
 from quorum.reports.measures.trades import Activity
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 
@@ -40,7 +39,8 @@ def activity(*nets: float, **changes: object) -> Activity:
         span_ns=4 * NS_PER_DAY,
         orders=5,
         fills=6,
-        stops=StopCosts(fills=1, cost=7.0, slippage=2.0),
+        stop_cost=7.0,
+        stop_slippage=2.0,
     )
     return plain._replace(**changes)  # type: ignore[arg-type] # each test names fields that exist
 
@@ -168,7 +168,7 @@ def test_metrics_are_never_nan_or_infinite(values: list[float], nets: list[float
 
 @pytest.mark.parametrize("value", [nan, inf, -inf])
 def test_a_metric_that_is_not_finite_becomes_none(value: float) -> None:
-    broken = Metric("m", "M", "ratio", "f", "s", "", lambda _: value)
+    broken = Metric("m", "M", "ratio", "f", lambda _: value)
     assert measure([broken], curve(1.0)) == {"m": None}
 
 
@@ -180,5 +180,7 @@ def test_metrics_that_can_be_none_document_when() -> None:
 
 def test_docs_page_contains_the_current_metric_tables() -> None:
     page = (Path(__file__).parents[2] / "docs" / "metrics.md").read_text(encoding="utf-8")
-    assert metrics.tables().rstrip() in page, "run `python -m replay.metrics` and put its tables into the page"
+    assert metrics.tables().rstrip() in page, (
+        "run `python -m quorum.reports.measures.metrics` and put its tables into the page"
+    )
     assert not re.search(r"\bTODO\b", page)

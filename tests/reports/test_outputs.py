@@ -12,9 +12,7 @@ from quorum.reports.measures.decisions import (
     LISTED,
     read_alerts,
     read_commands,
-    read_models,
-    read_rulings,
-    read_signals,
+    read_decisions,
 )
 from quorum.reports.pages.outputs import finish
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -124,28 +122,24 @@ def test_lists_are_truncated_but_counts_are_complete(tmp_path: Path) -> None:
 
 def test_decisions_are_counted_by_reason(root: Path) -> None:
     run = RunDir(root)
-    signals, rulings, models = (
-        read_signals(run),
-        read_rulings(run),
-        read_models(run, calibrations(run.events("portfolio", OutcomeMeasured))),
-    )
-    assert signals.texts.vetted == sum(b"NewsVetted" in line for line in lines(root, "signals"))
-    assert signals.texts.discarded == {"duplicate": 5}
-    assert signals.texts.flagged == {"no_price_move": 5}
-    assert len(signals.rejected_texts) == 10
-    ended = sum(signals.questions.consensus.values()) + sum(signals.questions.none.values())
+    found = read_decisions(run, calibrations(run.events("portfolio", OutcomeMeasured)))
+    assert found.texts.vetted == sum(b"NewsVetted" in line for line in lines(root, "signals"))
+    assert found.texts.discarded == {"duplicate": 5}
+    assert found.texts.flagged == {"no_price_move": 5}
+    assert len(found.kept_out) == 10
+    ended = sum(found.questions.consensus.values()) + sum(found.questions.none.values())
     assert ended == 2 * (20 * 24 // 6)
-    assert rulings.record.approved == len(lines(root, "orders"))
-    assert 0 < rulings.record.clamped < rulings.record.approved
-    assert rulings.record.rejected == {"breaker: drawdown": 5}
-    assert rulings.record.breakers == {"drawdown": 5}
-    assert (len(rulings.refusals), len(rulings.breakers)) == (5, 10)
-    assert list(models) == ["textblob", "trend", "vader"]
+    assert found.risk.approved == len(lines(root, "orders"))
+    assert 0 < found.risk.clamped < found.risk.approved
+    assert found.risk.rejected == {"breaker: drawdown": 5}
+    assert found.risk.breakers == {"drawdown": 5}
+    assert (len(found.refusals), len(found.breakers)) == (5, 10)
+    assert list(found.models) == ["textblob", "trend", "vader"]
 
 
 def test_a_models_verdicts_failures_and_costs_add_up(root: Path) -> None:
     run = RunDir(root)
-    vader = read_models(run, calibrations(run.events("portfolio", OutcomeMeasured)))["vader"]
+    vader = read_decisions(run, calibrations(run.events("portfolio", OutcomeMeasured))).models["vader"]
     assert vader.verdicts + sum(vader.failed.values()) == 2 * (20 * 24 // 6)
     assert sum(vader.actions.values()) == vader.verdicts
     assert vader.predictions == vader.actions["BUY"] + vader.actions["SELL"]

@@ -9,7 +9,7 @@ import pytest
 
 from quorum.replay.sweep import settings_of
 from quorum.reports.measures.outcome import Outcome
-from quorum.reports.measures.standstill import Stop
+from quorum.reports.measures.watch import Stop
 from quorum.reports.pages.sweep import MAX_ROWS, Conclusion, figure, write_sweep_page
 from quorum.schemas.book.parse import Scalar
 from tests.replay.fake_run import book_of

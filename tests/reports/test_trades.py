@@ -59,7 +59,7 @@ def test_a_round_trip_runs_from_flat_to_flat(tmp_path: Path) -> None:
     assert (trip.entry_price, trip.exit_price) == (Decimal(105), Decimal("127.5"))
     assert (trip.gross, trip.fees, trip.net) == (Decimal(90), Decimal(4), Decimal(86))
     assert (trip.opened_at, trip.closed_at) == (START + NS_PER_MIN, START + 4 * NS_PER_MIN)
-    assert (trip.entry_orders, trip.exit_orders) == ((first, second), (third, fourth))
+    assert (trip.entries.orders, trip.exits.orders) == ((first, second), (third, fourth))
 
 
 def test_a_short_position_profits_from_a_falling_price(tmp_path: Path) -> None:
@@ -143,7 +143,7 @@ def test_round_trips_add_up_to_the_books_totals(
     assert sum(trip.gross for trip in trips) == pytest.approx(session.run.realised, abs=Decimal("1e-6"))
     assert sum(trip.fees for trip in trips) == pytest.approx(session.run.fees, abs=Decimal("1e-20"))
     assert sum(trip.fills for trip in trips) == len(orders) + sum(  # a reversing fill belongs to two
-        bool(set(a.exit_orders) & set(b.entry_orders)) for a, b in pairwise(trips)
+        bool(set(a.exits.orders) & set(b.entries.orders)) for a, b in pairwise(trips)
     )
 
 

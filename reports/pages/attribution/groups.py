@@ -85,5 +85,5 @@ class _Entries:
         return predictions[count - 1][1] if count and at - predictions[count - 1][0] <= self._max_age else NOT_LOGGED
 
     def _proposal(self, trip: RoundTrip) -> TradeProposed | None:
-        order = self._reasons.orders.get(trip.entry_orders[0]) if trip.entry_orders else None
+        order = self._reasons.orders.get(trip.entries.orders[0]) if trip.entries.orders else None
         return self._reasons.chain(order)[1] if order else None

@@ -21,15 +21,16 @@ from quorum.schemas.events.execution import OrderFilled
 
 def sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> dict[str, Decimal]:
     """Return the parts of `profit`, the result of `trips`. A cost is negative."""
-    multiplier = {instrument.id: instrument.multiplier for instrument in results.book.instruments}
     intended: dict[str, Decimal] = {}
     shortfall = slippage = ZERO
     for fill, position, _ in results.fills:
         price = _intended_price(results, fill)
         intended.setdefault(fill.order, price)
         bought = fill.quantity if fill.side == "buy" else -fill.quantity
-        shortfall += bought * (price - fill.price) * multiplier[position.instrument]
-        slippage += bought * (_market_price(results, fill) - fill.price) * multiplier[position.instrument]
+        shortfall += bought * (price - fill.price) * results.trading.multiplier[position.instrument]
+        slippage += (
+            bought * (_market_price(results, fill) - fill.price) * results.trading.multiplier[position.instrument]
+        )
     costs = {
         "fees": -results.trading.fees,
         "slippage": slippage,
@@ -40,13 +41,13 @@ def sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> di
     drift = {name: _Drift(*sampled) for name, sampled in results.prices.items()}
     sizes = expected = returned = ZERO
     for trip in trips:
-        first = intended[trip.entry_orders[0]] if trip.entry_orders else trip.entry_price
+        first = intended[trip.entries.orders[0]] if trip.entries.orders else trip.entry_price
         if trip.closed_at is None:
             last, until = last_price(results, trip), int(results.marks.times[-1])
         else:
-            last, until = intended[trip.exit_orders[-1]] if trip.exit_orders else first, trip.closed_at
+            last, until = intended[trip.exits.orders[-1]] if trip.exits.orders else first, trip.closed_at
         sign = 1 if trip.side == "long" else -1
-        sizes += trip.quantity * first * multiplier[trip.instrument]
+        sizes += trip.quantity * first * trip.multiplier
         expected += sign * drift[trip.instrument].over(until - trip.opened_at) if trip.instrument in drift else ZERO
         returned += sign * (last / first - 1) if first else ZERO
     size = sizes / len(trips) if trips else ZERO
@@ -69,7 +70,7 @@ def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
     order = results.reasons.orders.get(fill.order)
     if order is None or fill.liquidity == "maker":
         return fill.price
-    if trigger := results.trading.stops.trigger(order):
+    if trigger := results.trading.trigger(order):
         return trigger
     approval = results.reasons.approvals.get(order.approval)
     if approval and (approval.instrument, approval.side) == (order.instrument, order.side):

@@ -58,8 +58,7 @@ def attribute(results: Results) -> Attribution:
 
 def _unrealised(results: Results, trip: RoundTrip) -> Decimal:
     held = results.trading.positions[trip.instrument]
-    multiplier = next(each.multiplier for each in results.book.instruments if each.id == trip.instrument)
-    return held.quantity * (last_price(results, trip) - held.average_price) * multiplier
+    return held.quantity * (last_price(results, trip) - held.average_price) * trip.multiplier
 
 
 def _grouped(trips: Sequence[RoundTrip], pnls: Sequence[Decimal], grouping: Grouping, profit: Decimal) -> list[Part]:

@@ -17,7 +17,7 @@ from websockets.sync.client import ClientConnection, connect
 
 from quorum.api.predictions.feed import Feed
 from quorum.reports.measures.calibration import calibrations
-from quorum.reports.measures.decisions import read_models, read_signals
+from quorum.reports.measures.decisions import read_decisions
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
@@ -45,7 +45,7 @@ def stream(server: Server, symbol: str) -> ClientConnection:
 def test_the_figures_equal_those_of_the_report(client: httpx2.Client, book: str, run: Path) -> None:
     *models, vote = get(client, f"/api/v1/books/{book}/models")["models"]
     measured = calibrations(RunDir(run).events("portfolio", OutcomeMeasured))
-    records = msgspec.to_builtins(read_models(RunDir(run), measured))
+    records = msgspec.to_builtins(read_decisions(RunDir(run), measured).models)
     assert [each["model"] for each in models] == list(records) == ["textblob", "trend", "vader"]
     for each in models:
         record = records[each["model"]]
@@ -54,7 +54,7 @@ def test_the_figures_equal_those_of_the_report(client: httpx2.Client, book: str,
         assert each["latency"]["mean_ms"] == record["mean_latency_ms"]
         assert 100 * each["accuracy"]["rate"] == pytest.approx(record["correct_pct"], abs=1e-4)
         assert sum(period["accuracy"]["predictions"] for period in each["over_time"]) == record["predictions"]
-    questions = read_signals(RunDir(run)).questions
+    questions = read_decisions(RunDir(run), {}).questions
     assert (vote["actions"], vote["errors"]) == (questions.consensus, questions.none)
     assert vote["calibration"] == msgspec.to_builtins(measured["consensus"])
 

@@ -14,7 +14,7 @@ from quorum.connectors.files.weights import TRAINED_KEY, read_weights
 from quorum.connectors.models.own.function import FunctionVoter
 from quorum.connectors.models.own.short import FORM, chances_of, opinion_of, short_prompt, shown
 from quorum.reports.measures.caveats import of_trading
-from quorum.reports.measures.standstill import TradingWatch
+from quorum.reports.measures.watch import TradingWatch
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import BookError

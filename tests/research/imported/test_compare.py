@@ -86,9 +86,9 @@ def test_a_reversing_fill_ends_one_trade_and_starts_another(tmp_path: Path) -> N
     fills = (f"SELL,3,110,USD,3 USD,{TWO}", f"BUY,1,100,USD,1 USD,{ONE}", f"BUY,2.5,108,USD,5 USD,{THREE}")
     file = written(tmp_path / "f.csv", HEADER + "".join(f"O,ES.SIM,{fill}\n" for fill in fills))
     assert [astuple(each)[1:] for each in read_nautilus(file, lambda _: 50).trades] == [
-        ("long", time_ns(ONE), time_ns(TWO), 1, 100, 110, 2, 498),
-        ("short", time_ns(TWO), time_ns(THREE), 2, 110, 108, 6, 194),
-        ("long", time_ns(THREE), None, 0.5, 108, None, 1, 0),
+        ("long", time_ns(ONE), time_ns(TWO), 1, 100, 110, 4, 496),
+        ("short", time_ns(TWO), time_ns(THREE), 2, 110, 108, 5, 195),
+        ("long", time_ns(THREE), None, 0.5, 108, None, 0, 0),
     ]
 
 

@@ -15,8 +15,7 @@ import numpy as np
 from quorum import formats
 from quorum.agents.common.calendar import Calendar, calendars, weekday_of
 from quorum.agents.frame import Floats, Ints
-from quorum.reports.measures.markets.holdings import Holdings
-from quorum.reports.measures.standstill import TradingWatch
+from quorum.reports.measures.watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 

@@ -1,4 +1,4 @@
-"""Finds when and why a book stopped trading before the end of its run.
+"""Follows a run's events: what it held, what the venue did to it, and when and why it stopped trading.
 
 A stored log and a sweep process the same events in the same order, so they give the same answer.
 """
@@ -6,19 +6,23 @@ A stored log and a sweep process the same events in the same order, so they give
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from decimal import Decimal
 from heapq import merge
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
+from quorum.agents.common.money import total
 from quorum.agents.common.sizing import When, proposed_again
 from quorum.agents.strategy.rule import NOT_AMENDED, NOT_SHORTABLE
-from quorum.reports.measures.derivatives import DerivativesWatch
-from quorum.reports.measures.markets.holdings import Holdings
+from quorum.formats import moment
+from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.trades import iso
 from quorum.reports.projection import Projection
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
@@ -30,16 +34,85 @@ from quorum.schemas.events.decisions import (
     TradeApproved,
     TradeRejected,
 )
-from quorum.schemas.events.execution import PASSED, OrderCanceled, OrderExpired
+from quorum.schemas.events.execution import PASSED, OrderCanceled, OrderExpired, forced_by
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.fields import LATEST_NS
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
+
+FUNDING_NS = 8 * 60 * NS_PER_MIN
+"""Most venues charge funding at 00:00, 08:00 and 16:00 UTC, and some in between as well."""
+
+
+class Derivatives(msgspec.Struct, kw_only=True):
+    """What the venue did to a run's perpetuals and futures."""
+
+    funding_paid: float
+    """Negative if the book received more than it paid."""
+    funding_payments: int
+    liquidations: int
+    settlements: int
+
+
+def _funding_times(opened_at: int, closed_at: int) -> range:
+    """Return the funding times during a position. Within a minute of a fill, latency decides whether it was held."""
+    return range((opened_at + NS_PER_MIN) // FUNDING_NS + 1, (closed_at - NS_PER_MIN) // FUNDING_NS + 1)
+
+
+@dataclass
+class Held:
+    """A position between two fills. Times are in ns, and `cost` is signed and without the multiplier."""
+
+    since: int
+    cost: float
+    until: int = LATEST_NS
+
+
+@dataclass
+class Holdings:
+    """What happened in one instrument. Times are in ns."""
+
+    held: list[Held] = field(default_factory=list)
+    spans: list[tuple[int, int]] = field(default_factory=list)
+    """Times from flat to flat. An open position ends at 0."""
+    approved_at: list[int] = field(default_factory=list)
+    expired_at: list[int] = field(default_factory=list)
+    refused: Counter[str] = field(default_factory=Counter)
+    """Numbers of refused entries, by reason and limit."""
+    exit_at: int = 0
+    """When the oldest exit that is not filled yet was approved; 0 if there is none."""
+    _size: Decimal = Decimal(0)
+    _size_after_exit: Decimal = Decimal(0)
+
+    def approve(self, trade: TradeApproved) -> None:
+        """Note an entry or an exit."""
+        self.approved_at.append(trade.observed_at)
+        if trade.reduce_only and self._size:
+            self.exit_at, self._size_after_exit = self.exit_at or trade.observed_at, self._size - trade.quantity
+
+    def book(self, change: PositionChanged) -> None:
+        """End the open position, and begin the one that a change leaves."""
+        if self.held and self.held[-1].until == LATEST_NS:
+            self.held[-1].until = change.observed_at
+        if change.quantity and not self._size:
+            self.spans.append((change.observed_at, 0))
+        elif self._size and not change.quantity:
+            self.spans[-1] = self.spans[-1][0], change.observed_at
+        self._size = abs(change.quantity)
+        if not self._size or self._size <= self._size_after_exit:
+            self.exit_at = 0
+        if change.quantity:
+            self.held.append(Held(change.observed_at, float(change.quantity) * float(change.average_price)))
+
+    def was_held(self, at: int) -> bool:
+        """Return whether a position was open just after a time."""
+        return any(each.since <= at < each.until for each in self.held)
+
 
 IDLE_SHARE = 0.1
 """Share of a run, at its end, that refusals must last for the book to count as stopped by them."""
 REASONS_NAMED = 3
 """Maximum number of refusal reasons in a sentence, most frequent first."""
-_HALTS = BreakerTripped, BreakerReset, BookPaused, KillSwitchPulled, BookResumed
 
 
 class Stop(msgspec.Struct, frozen=True, kw_only=True):
@@ -79,17 +152,8 @@ class TradingWatch:
         self._refused_from = 0
         self._last_fill = self._longest_pause = 0
         self._projection = Projection()
-        self.derivatives = DerivativesWatch()
-        self._handlers: dict[type[Event], Callable[[Any], None]] = {
-            PositionChanged: self._on_position_changed,
-            TradeApproved: self._on_trade_approved,
-            TradeRejected: self._on_trade_rejected,
-            OrderCanceled: self._on_order_canceled,
-            OrderExpired: self._on_order_expired,
-            PositionWanted: self._on_position_wanted,
-            AlertRaised: self._on_alert_raised,
-            **dict.fromkeys(_HALTS, self._projection.apply),
-        }
+        self._forced: list[PositionChanged] = []
+        self._funding: list[PositionChanged] = []
 
     @classmethod
     def read(cls, run: RunDir) -> TradingWatch:
@@ -109,13 +173,18 @@ class TradingWatch:
 
     def apply(self, event: Event) -> None:
         """Process the next event; other types are ignored."""
-        handler = self._handlers.get(type(event))
-        if handler is not None:
-            handler(event)
+        if handler := _HANDLERS.get(type(event)):
+            handler(self, event)
 
-    def _on_position_changed(self, event: PositionChanged) -> None:
-        self.derivatives.apply(event)
-        if event.reason != "funding":
+    def on_halt(self, event: BreakerTripped | BreakerReset | BookPaused | KillSwitchPulled | BookResumed) -> None:
+        self._projection.apply(event)
+
+    def on_position_changed(self, event: PositionChanged) -> None:
+        if event.reason == "funding":
+            self._funding.append(event)
+        else:
+            if not event.quantity and forced_by(event.order):
+                self._forced.append(event)
             self.holdings[event.instrument].book(event)
             at = event.observed_at
             if not self._projection.positions and self._last_fill:
@@ -123,29 +192,29 @@ class TradingWatch:
             self._last_fill, self._filling[event.instrument] = at, event.order
         self._projection.apply(event)
 
-    def _on_order_expired(self, event: OrderExpired) -> None:
+    def on_order_expired(self, event: OrderExpired) -> None:
         self.holdings[event.key].expired_at.append(event.observed_at)
         self.expired += 1
         self.expired_in_part += self._filling.get(event.key) == event.order
 
-    def _on_order_canceled(self, event: OrderCanceled) -> None:
+    def on_order_canceled(self, event: OrderCanceled) -> None:
         self.missed += event.reason == PASSED
 
-    def _on_position_wanted(self, event: PositionWanted) -> None:
+    def on_position_wanted(self, event: PositionWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at
         self.not_shorted += NOT_SHORTABLE in event.reason
 
-    def _on_alert_raised(self, event: AlertRaised) -> None:
+    def on_alert_raised(self, event: AlertRaised) -> None:
         self.was_not_amended |= event.text == NOT_AMENDED
 
-    def _on_trade_approved(self, event: TradeApproved) -> None:
+    def on_trade_approved(self, event: TradeApproved) -> None:
         self.holdings[event.instrument].approve(event)
         if not event.reduce_only:
             self.refused.clear()
             self.crowded_out += any(clamp.limit == "max_exposure_pct" for clamp in event.clamps)
             self.capped += any(clamp.limit == "max_position_pct" for clamp in event.clamps)
 
-    def _on_trade_rejected(self, event: TradeRejected) -> None:
+    def on_trade_rejected(self, event: TradeRejected) -> None:
         if proposed_again(event.reason) is When.NOT_REFUSED:
             return
         if not self.refused:
@@ -167,7 +236,7 @@ class TradingWatch:
                 yield _Halt(command.observed_at, f"{by} pulled the kill switch, and nobody resumed the book")
 
     def _why_tripped(self, trip: BreakerTripped) -> str:
-        if any(each.id == trip.cause for each in self.derivatives.forced):
+        if any(each.id == trip.cause for each in self._forced):
             why = "the venue closed a position by force"
         elif trip.rule == "invariant":
             why = "a position broke an invariant (alerts.jsonl says which)"
@@ -222,10 +291,46 @@ class TradingWatch:
 
     def refusals(self) -> str:
         """Return how many entries were refused, and why."""
-        listed = [f"{reason} {limit}".strip() for reason, limit in self.refused]
+        most = [(" ".join(why).strip(), count) for why, count in self.refused.most_common(REASONS_NAMED)]
         if self.refused.total() == 1:
-            return f"the only entry was refused ({listed[0]})"
-        most = self.refused.most_common(REASONS_NAMED)
-        reasons = ", ".join(f"{count:,} {f'{reason} {limit}'.strip()}" for (reason, limit), count in most)
+            return f"the only entry was refused ({most[0][0]})"
+        reasons = ", ".join(f"{count:,} {why}" for why, count in most)
         more = ", and others" if len(self.refused) > REASONS_NAMED else ""
         return f"{self.refused.total():,} entries were refused and none approved ({reasons}{more})"
+
+    def derivatives(self, book: Book) -> Derivatives | msgspec.UnsetType:
+        """Return the totals of funding and forced closes, unless the book trades only spot."""
+        if not book.has_derivatives:
+            return msgspec.UNSET
+        forced = [forced_by(event.order) for event in self._forced]
+        return Derivatives(
+            funding_paid=float(total(-event.realised_pnl for event in self._funding)),
+            funding_payments=len(self._funding),
+            liquidations=forced.count("liquidation"),
+            settlements=forced.count("settlement"),
+        )
+
+    def forced_closes(self, currency: str) -> Iterator[str]:
+        """Yield a sentence for each position that the venue closed."""
+        for event in self._forced:
+            yield (
+                f"The venue closed {event.instrument} by {forced_by(event.order)} at {moment(event.observed_at)} UTC,"
+                f" with a result of {event.realised_pnl - event.fee:,.2f} {currency}."
+            )
+
+    def unfunded(self, book: Book, end: int) -> dict[str, str]:
+        """Return a sentence for each perpetual that was held without a rate at a funding time before `end`, in ns."""
+        found = {}
+        funded = {(event.instrument, (event.observed_at + FUNDING_NS // 2) // FUNDING_NS) for event in self._funding}
+        for name in (each.id for each in book.instruments if each.kind == "perpetual"):
+            held = [time for since, until in self.holdings[name].spans for time in _funding_times(since, until or end)]
+            if free := [time for time in held if (name, time) not in funded]:
+                found[name] = (
+                    f"{name} had no funding rate at {len(free):,} of the {len(held):,} funding times at which it was"
+                    f" held, first at {moment(free[0] * FUNDING_NS)} UTC, and paid nothing then; add rates with"
+                    " `quorum data download funding` or `quorum import funding`."
+                )
+        return found
+
+
+_HANDLERS = handlers_of(TradingWatch)

@@ -20,8 +20,8 @@ from rich.table import Table
 from benchmarks.market import write_market
 from benchmarks.quorum_ema import INSTRUMENT, archived
 from quorum.replay.run import Run
-from quorum.replay.settings import Settings
-from quorum.replay.sweep import Sources, book_with, settings_of, sweep
+from quorum.replay.settings import Settings, Sources
+from quorum.replay.sweep import book_with, settings_of, sweep
 from quorum.reports.measures.outcome import Outcome, Setting
 from quorum.reports.pages.results import Summary
 

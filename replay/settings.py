@@ -16,17 +16,22 @@ from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import BOOK, SUMMARY, RunDir
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings of a run besides its book."""
+class Sources(msgspec.Struct, frozen=True, kw_only=True):
+    """What a replay reads besides its book."""
 
     archive: Place
-    out: Path
     start_ns: int | None = None
     end_ns: int | None = None
     verdicts: Place | None = None
     """Recorded verdicts: a run's folder, a cassette or an archive. None means that voters are asked."""
     cassette: Path | None = None
     """Folder with recorded model answers. If `on_unrecorded` is `ask`, missing answers are requested and added."""
+
+
+class Settings(Sources, frozen=True, kw_only=True):
+    """The sources of a run, and what it writes."""
+
+    out: Path
     speed: float | None = None
     """Speed as a multiple of real time; None runs as fast as possible."""
     report: bool = True

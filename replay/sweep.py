@@ -10,8 +10,8 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
+from functools import cache, partial
 from itertools import accumulate, product
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -19,7 +19,6 @@ import numpy as np
 
 from quorum import jit
 from quorum.agents.common.position import OpenTrade
-from quorum.agents.frame import Frame
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.collector import gc_paused
 from quorum.replay.backtest import Backtest, Data
@@ -27,8 +26,8 @@ from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.past import Past
-from quorum.replay.pool import DIED, run_in_order
-from quorum.replay.settings import Progress, Reached
+from quorum.replay.pool import DIED, Result, Task, run_in_order
+from quorum.replay.settings import Progress, Reached, Sources
 from quorum.reports.measures.caveats import of_fallback
 from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on
 from quorum.reports.measures.marks import Priced, curve_of, marked_equity
@@ -46,7 +45,6 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.rundir import Prices
 from quorum.storage.trials import trial_of
@@ -56,20 +54,6 @@ MEASURING = ("mark_every_min", "periods_per_year")
 """Settings that give the same trades other metrics."""
 Build = Callable[[dict[str, Any]], Book]
 """Builds a book from its settings. If they name files, it must load and check them."""
-
-
-class Sources(msgspec.Struct, frozen=True, kw_only=True):
-    """Inputs shared by all runs of a sweep."""
-
-    archive: Place
-    start_ns: int | None = None
-    end_ns: int | None = None
-    warm_from_ns: int | None = None
-    """Indicators may warm up on market data from this time to the start. With None, they start cold."""
-    verdicts: Place | None = None
-    """Recorded verdicts: a run's folder, a cassette or an archive. None means that voters are asked."""
-    cassette: Path | None = None
-    """Folder with recorded model answers. `ask_models` requests the missing ones."""
 
 
 def check_comparable(varied: Iterable[str]) -> None:
@@ -114,17 +98,37 @@ def sweep(
         raise BookError("a sweep cannot vary the archive, because all runs share the same market data")
     if any(archive_settings(book) != archive_settings(books[0]) for book in books):
         raise BookError("a sweep cannot vary instrument ids or text keys, because all runs share the same market data")
-    if workers == 1:
-        with jit.repeated(len(books)):
-            shared_data = SharedData(sources, books[0])
-        for book, setting in zip(books, settings, strict=True):
-            yield shared_data.outcome(book, setting)
-        return
-    open_archive(sources.archive, books[0], sources.start_ns, sources.end_ns)
-    tasks = [(sources, encode(book), setting) for book, setting in zip(books, settings, strict=True)]
-    with closing(run_in_order(_outcome, tasks, workers)) as outcomes:
+    tasks = list(zip(map(encode, books), settings, strict=True))
+    with closing(replay_each(_outcome, tasks, sources, books[0], workers)) as outcomes:
         for setting, outcome in zip(settings, outcomes, strict=True):
             yield outcome or Outcome(setting=setting, failure=DIED)
+
+
+def _outcome(shared: SharedData, task: tuple[bytes, Setting]) -> Outcome:
+    return shared.outcome(msgspec.json.decode(task[0], type=Book), task[1])
+
+
+def replay_each(
+    work: Callable[[SharedData, Task], Result], tasks: Sequence[Task], sources: Sources, book: Book, workers: int
+) -> Generator[Result | None, None, None]:
+    """Yield the result of each task in order; None if its process died. Each process reads the book's data once."""
+    if workers == 1:
+        with jit.repeated(len(tasks)):
+            shared = SharedData(sources, book)
+        yield from (work(shared, task) for task in tasks)
+    else:
+        open_archive(sources.archive, book, sources.start_ns, sources.end_ns)  # fails before any process starts
+        yield from run_in_order(partial(_in_worker, work, sources, encode(book)), tasks, workers)
+
+
+def _in_worker(work: Callable[[SharedData, Task], Result], sources: Sources, book: bytes, task: Task) -> Result:
+    return work(_data_of_worker(sources, book), task)
+
+
+@cache
+def _data_of_worker(sources: Sources, book: bytes) -> SharedData:
+    """Read the archive during a worker's first task, so that an error in it reaches the parent."""
+    return SharedData(sources, msgspec.json.decode(book, type=Book))
 
 
 def ask_models(
@@ -150,7 +154,7 @@ def ask_models(
     if sources.cassette is None or not asking:
         return
     recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
-    span = Span(sources.archive, sources.start_ns, sources.end_ns, sources.warm_from_ns)
+    span = Span(sources.archive, sources.start_ns, sources.end_ns)
     distinct = list({question_settings(book): book for book in asking}.values())
     run = recorded_run(distinct[0], *span[:3])
     for book in distinct:
@@ -162,17 +166,16 @@ def ask_models(
 class SharedData:
     """Data shared by the runs of one process: market data, texts and answers."""
 
-    def __init__(self, sources: Sources, book: Book) -> None:
-        """Read the archive for the instruments of `book`, which are the same in all runs."""
+    def __init__(self, sources: Sources, book: Book, warm_from_ns: int | None = None) -> None:
+        """Read the archive for the instruments of `book`. Indicators may warm up on data since `warm_from_ns`."""
         source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
-        self._frames: list[Frame] = list(source.frames())
-        self._inputs: list[Event] = list(archived_inputs(source))
+        self.frames = list(source.frames())
+        past = None if warm_from_ns is None else Past(sources.archive, book, warm_from_ns, sources.start_ns)
+        self.data = Data(self.frames, list(archived_inputs(source)), past)
+        self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._noted = source.unmodeled
-        self._answers = SharedAnswers(sources.verdicts, sources.cassette)
-        since = sources.warm_from_ns
-        self._past = None if since is None else Past(sources.archive, book, since, sources.start_ns)
         self._sampled: dict[tuple[int, int], Prices] = {}
-        self._priced = Priced.at([frame.observed_at for frame in self._frames])
+        self._priced = Priced.at([frame.observed_at for frame in self.frames])
 
     def outcome(self, book: Book, setting: Setting) -> Outcome:
         """Replay a book to its end and return the outcome."""
@@ -180,24 +183,47 @@ class SharedData:
             return self._outcome(book, setting)
 
     def _outcome(self, book: Book, setting: Setting) -> Outcome:
-        data, log = Data(self._frames, self._inputs, self._past), SweepLog()
+        log = SweepLog()
         try:
-            run = Backtest(book, data, self._answers.for_run(book), sink=log)
+            run = Backtest(book, self.data, self.answers.for_run(book), sink=log)
             run.on_marks = log.accounts.append
             run.complete()
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
+        counts, watch, priced, prices = log.counts, log.watch, self._priced, self._prices(book)
         closes = dict(zip(run.desk.view.instruments, run.desk.market.state.prices.tolist(), strict=True))
-        outcome = log.outcome(setting, book, self._priced, closes, self._prices(book))
-        caveats = unmodeled(book, log.watch, self._prices(book), self._noted) | of_fallback(book)
-        return msgspec.structs.replace(outcome, warmed=run.warmed, unmodeled=caveats)
+        times, equity = marked_equity(log.accounts, book, log.first_clock, priced, closes)
+        changes = [event for event in log.accounts if type(event) is PositionChanged]
+        trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
+        trades = sum(trips[change.instrument].book(change) is not None for change in changes)
+        start, end, days = int(times[0]), int(times[-1]), counted_days(times, book.periods_per_year, priced.days)
+        return Outcome(
+            setting=setting,
+            orders=counts[OrderRequested],
+            fills=counts[OrderFilled],
+            breakers=counts[BreakerTripped],
+            fees=float(changes[-1].total_fees) if changes else 0.0,
+            end_equity=float(equity[-1]),
+            metrics=measure(CURVE_METRICS, curve_of(book, priced, times, equity, watch.stopped_at(start, end))),
+            stopped=watch.stop(start, end),
+            unused=log.settings.unused(book),
+            unfunded=tuple(watch.unfunded(book, end)),
+            unmodeled=unmodeled(book, watch, prices, self._noted) | of_fallback(book),
+            trades=trades,
+            ends_open=any(trip.side for trip in trips.values()),
+            days=tuple(days.tolist()),
+            returns=returns_on(days, times, equity),
+            market=returns_on(days, times, buy_and_hold(times, prices, book)),
+            warmed=run.warmed,
+            trial=trial_of(book, start, end, counts[OrderFilled], float(equity[-1])),
+        )
 
     def _prices(self, book: Book) -> Prices:
         """Return the prices at a book's marks."""
         key = book.mark_every_min, book.features.bar_s
         if key not in self._sampled:
             sampler = PriceSampler(book)
-            for frame, rows in zip(self._frames, accumulate(map(len, self._frames)), strict=True):
+            for frame, rows in zip(self.frames, accumulate(map(len, self.frames)), strict=True):
                 sampler.process(frame, rows)
             self._sampled[key] = sampler.prices()
         return self._sampled[key]
@@ -210,16 +236,16 @@ class SweepLog:
         """Create an empty log."""
         self.accounts: list[EquityMarked | MarkedSpan | PositionChanged] = []
         """Equity marks and changes of positions, in order."""
-        self._counts = Counter[type[Event]]()
-        self._first_clock = 0
-        self.watch, self._settings = TradingWatch(), SettingsWatch()
+        self.counts = Counter[type[Event]]()
+        self.first_clock = 0
+        self.watch, self.settings = TradingWatch(), SettingsWatch()
 
     def journal(self, event: Event) -> None:
         """Count an input other than the clock."""
         if type(event) is not ClockTicked:
             self._count(event)
-        elif not self._first_clock:
-            self._first_clock = event.observed_at
+        elif not self.first_clock:
+            self.first_clock = event.observed_at
 
     def derived(self, event: Event) -> None:
         """Keep equity marks and positions, and count all derived events but the marks."""
@@ -229,45 +255,9 @@ class SweepLog:
             self._count(event)
 
     def _count(self, event: Event) -> None:
-        self._counts[type(event)] += 1
+        self.counts[type(event)] += 1
         self.watch.apply(event)
-        self._settings.apply(event)
-
-    def outcome(
-        self, setting: Setting, book: Book, priced: Priced, closes: dict[str, float], prices: Prices
-    ) -> Outcome:
-        """Return the outcome of the run, which ended at the prices `closes`."""
-        counts = self._counts
-        times, equity = marked_equity(self.accounts, book, self._first_clock, priced, closes)
-        changes = [event for event in self.accounts if type(event) is PositionChanged]
-        start, end = int(times[0]), int(times[-1])
-        curve = curve_of(book, priced, times, equity, self.watch.stopped_at(start, end))
-        days = counted_days(times, book.periods_per_year, priced.days)
-        held = buy_and_hold(times, prices, book)
-        return Outcome(
-            setting=setting,
-            orders=counts[OrderRequested],
-            fills=counts[OrderFilled],
-            breakers=counts[BreakerTripped],
-            fees=float(changes[-1].total_fees) if changes else 0.0,
-            end_equity=float(equity[-1]),
-            metrics=measure(CURVE_METRICS, curve),
-            stopped=self.watch.stop(start, end),
-            unused=self._settings.unused(book),
-            unfunded=tuple(self.watch.unfunded(book, end)),
-            trades=_round_trips(changes),
-            ends_open=any({change.instrument: change.quantity for change in changes}.values()),
-            days=tuple(days.tolist()),
-            returns=returns_on(days, times, equity),
-            market=returns_on(days, times, held),
-            trial=trial_of(book, start, end, counts[OrderFilled], float(equity[-1])),
-        )
-
-
-def _round_trips(changes: Iterable[PositionChanged]) -> int:
-    """Count the positions that were closed or reversed."""
-    trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
-    return sum(trips[change.instrument].book(change) is not None for change in changes)
+        self.settings.apply(event)
 
 
 def archive_settings(book: Book) -> tuple[object, ...]:
@@ -280,16 +270,3 @@ def question_settings(book: Book) -> bytes:
     if book.questions_depend_on_trades:
         return encode(book)
     return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus))
-
-
-_shared_data: list[SharedData] = []
-"""The shared data of this worker process."""
-
-
-def _outcome(task: tuple[Sources, bytes, Setting]) -> Outcome:
-    """Run one setting in a worker. The first one reads the archive, so that an error in it reaches the parent."""
-    sources, encoded, setting = task
-    book = msgspec.json.decode(encoded, type=Book)
-    if not _shared_data:
-        _shared_data.append(SharedData(sources, book))
-    return _shared_data[0].outcome(book, setting)

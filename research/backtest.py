@@ -16,8 +16,8 @@ import msgspec
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
-from quorum.replay.settings import Settings
-from quorum.replay.sweep import Sources, settings_of
+from quorum.replay.settings import Settings, Sources
+from quorum.replay.sweep import settings_of
 from quorum.research.books import BookLike, Location, changed_settings, plain
 from quorum.research.comparison import Sweep
 from quorum.research.run import Run
@@ -74,9 +74,7 @@ def replay(
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
-    inputs = msgspec.structs.asdict(sources)
-    del inputs["warm_from_ns"]  # a single replay starts cold
-    running = Replay(built, Settings(**inputs, out=folder, log=log, report=report))
+    running = Replay(built, Settings(**msgspec.structs.asdict(sources), out=folder, log=log, report=report))
     _warn(running.cautions())
     if run_with_progress(running).interrupted:
         raise KeyboardInterrupt(f"the partial run is in {folder}")

@@ -16,7 +16,7 @@ SAMPLES = 2000
 
 
 class Interval(NamedTuple):
-    """A 95 % confidence interval."""
+    """A confidence interval."""
 
     low: float
     high: float
@@ -32,12 +32,30 @@ def stationary_indices(rows: int, samples: int = SAMPLES, *, block: float | None
     return indices
 
 
-def mean_interval(values: Floats) -> Interval:
-    """Return the percentile interval of a series' mean. Below about 30 values it is too narrow."""
-    means = values[stationary_indices(len(values))].mean(axis=1)
-    return Interval(*np.quantile(means, (0.025, 0.975)).tolist())
+class Resamples:
+    """Computes a statistic of a sample, followed by its value in each resample. All statistics use the same rows."""
+
+    def __init__(self, rows: int, block: float | None = None, seed: int = 0) -> None:
+        """Draw the rows; see `stationary_indices`."""
+        drawn = stationary_indices(rows, block=block, seed=seed)
+        self.counts = np.array([np.ones(rows), *(np.bincount(each, minlength=rows) for each in drawn)])
+        """How often each row occurs in the sample, and in each resample."""
+
+    def means(self, values: Floats) -> Floats:
+        """Return the means of the values."""
+        return self.counts @ values / len(values)
+
+    def covariances(self, one: Floats, other: Floats) -> Floats:
+        """Return the covariances of two series; exactly 0 if the first is constant."""
+        centered = one - one.mean()
+        return self.means(centered * other) - self.means(centered) * self.means(other)
+
+
+def interval_of(drawn: Floats, tails: tuple[float, float] = (0.025, 0.975)) -> Interval:
+    """Return the percentile interval of a statistic from `Resamples`. Below about 30 rows it is too narrow."""
+    return Interval(*np.nanquantile(drawn[1:], tails).tolist())
 
 
 def sum_interval(values: Floats) -> Interval:
-    """Return the percentile interval of a series' sum."""
-    return Interval(*(bound * len(values) for bound in mean_interval(values)))
+    """Return the 95 % interval of a series' sum."""
+    return interval_of(Resamples(len(values)).counts @ values)

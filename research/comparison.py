@@ -7,15 +7,12 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-import pyarrow as pa
-from msgspec.structs import astuple
-
-from quorum.reports.measures.metrics import CURVE_METRICS
 from quorum.reports.measures.outcome import HOW_RANKED, Outcome, ranked, sweep_caveats
+from quorum.reports.measures.trades import parse_iso
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
-from quorum.reports.pages.sweep import FIGURES
-from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, arrow_table
+from quorum.reports.pages.sweep import outcome_columns
+from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, attributes
 from quorum.research.books import Location
 from quorum.research.charts import Figure, returns_chart, sweep_chart
 from quorum.research.luck.choice import NO_RESULT, read_choice
@@ -24,8 +21,8 @@ from quorum.research.run import Run
 from quorum.research.table import Displayed, Table
 from quorum.schemas.errors import BookError
 
-_SETTINGS = pa.schema({"setting": TEXT, "a": TEXT, "b": TEXT})
-_METRICS = pa.schema({"metric": TEXT, "a": AMOUNT, "b": AMOUNT, "difference": AMOUNT})
+_SETTINGS = attributes(setting=TEXT, a=TEXT, b=TEXT)
+_METRICS = attributes(metric=TEXT, a=AMOUNT, b=AMOUNT, difference=AMOUNT)
 
 
 def compare(a: Run | Location, b: Run | Location) -> Comparison:
@@ -53,8 +50,8 @@ class Comparison(Displayed):
     def __init__(self, a: Run, b: Run) -> None:
         compared = compare_runs(*(Finished(run.folder, run.book, run.summary) for run in (a, b)))
         self._runs = {f"A: {a.folder.name}": a, f"B: {b.folder.name}": b}
-        self.settings = Table(arrow_table(_SETTINGS, map(astuple, compared.settings)))
-        self.metrics = Table(arrow_table(_METRICS, map(astuple, compared.metrics)))
+        self.settings = Table.of(_SETTINGS, compared.settings)
+        self.metrics = Table.of(_METRICS, compared.metrics)
         self.caveats = tuple(compared.caveats)
 
     def plot(self) -> Figure:
@@ -79,7 +76,8 @@ class Sweep(Displayed):
         self.verdict = verdict
         self._outcomes = outcomes
         self.folder = folder.absolute()
-        self.results = _results([*ranked(outcomes), *(outcome for outcome in outcomes if outcome.failure)])
+        columns = {**outcome_columns(outcomes), "stopped_at": (TIME, lambda x: x.stopped and parse_iso(x.stopped.at))}
+        self.results = Table.of(columns, [*ranked(outcomes), *(outcome for outcome in outcomes if outcome.failure)])
         self.caveats = tuple(_caveats(outcomes))
 
     @property
@@ -96,22 +94,6 @@ class Sweep(Displayed):
 
     def _parts(self) -> Sequence[str | Table]:
         return self.verdict.sentence, *self.verdict.caveats, HOW_RANKED, *self.caveats, self.results
-
-
-def _results(outcomes: Sequence[Outcome]) -> Table:
-    columns: dict[str, Any] = {}
-    for place in outcomes[0].setting:
-        values = [one.setting[place] for one in outcomes]
-        kinds = set(map(type, values))
-        columns[place] = values if len(kinds) == 1 or kinds == {int, float} else list(map(str, values))
-    for name in FIGURES:
-        columns[name] = [None if one.failure else getattr(one, name) for one in outcomes]
-    for metric in CURVE_METRICS:
-        columns[metric.name] = pa.array([one.metrics.get(metric.name) for one in outcomes], AMOUNT)
-    columns["stopped_at"] = pa.array([one.stopped.at if one.stopped else None for one in outcomes], TEXT).cast(TIME)
-    columns["stopped_why"] = pa.array([one.stopped.why if one.stopped else None for one in outcomes], TEXT)
-    columns["failure"] = pa.array([one.failure or None for one in outcomes], TEXT)
-    return Table(pa.table(columns))
 
 
 def _caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:

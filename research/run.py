@@ -3,69 +3,52 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from decimal import localcontext
+from collections.abc import Sequence
+from decimal import Decimal
 from functools import cached_property
 from pathlib import Path
 from typing import Any, get_args
 
-import pyarrow as pa
-
-from quorum.agents.common.money import CONTEXT, ZERO
+from quorum.agents.common.money import add, multiply
 from quorum.reports.measures.metrics import METRICS
-from quorum.reports.pages.attribution.tables import attribute
+from quorum.reports.pages.attribution import Part, attribute
 from quorum.reports.pages.compare import Finished
+from quorum.reports.pages.earnings import Row
+from quorum.reports.pages.figures import numbered_trades
 from quorum.reports.pages.outputs import equity_table
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import (
     AMOUNT,
     COUNT,
-    FILLS,
     ROUND_TRIPS,
     TEXT,
     TIME,
-    Row,
+    Columns,
     arrow_table,
-    fill_rows,
-    round_trip_rows,
+    attributes,
+    fill_columns,
 )
 from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
 from quorum.research.earnings.shares import earnings_of
 from quorum.research.table import Displayed, Table
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.schemas.events.execution import (
-    OrderAnswer,
-    OrderCanceled,
-    OrderExpired,
-    OrderFilled,
-    OrderRejected,
-    OrderRequested,
-    ends_order,
-)
+from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 
-ORDERS = pa.schema(
-    {
-        "time": TIME,
-        "instrument": TEXT,
-        "side": TEXT,
-        "role": TEXT,
-        "order_type": TEXT,
-        "quantity": AMOUNT,
-        "limit_price": AMOUNT,
-        "trigger_price": AMOUNT,
-        "trigger_distance": AMOUNT,
-        "status": TEXT,
-        "filled_quantity": AMOUNT,
-        "average_price": AMOUNT,
-        "order_id": TEXT,
-    }
-)
-PARTS = pa.schema({"by": TEXT, "name": TEXT, "trades": COUNT, "pnl": AMOUNT})
-VOTERS = pa.schema({"voter": TEXT, "share": AMOUNT, "bill_usd": AMOUNT, "net": AMOUNT, "low": AMOUNT, "high": AMOUNT})
-_STATUS = {OrderFilled: "filled", OrderCanceled: "canceled", OrderExpired: "expired", OrderRejected: "rejected"}
+PARTS: Columns[tuple[str, Part]] = {
+    "by": (TEXT, lambda x: x[0]),
+    "name": (TEXT, lambda x: x[1].name),
+    "trades": (COUNT, lambda x: x[1].trades),
+    "pnl": (AMOUNT, lambda x: x[1].pnl),
+}
+VOTERS: Columns[Row] = {
+    "voter": (TEXT, lambda x: x.label),
+    **attributes(share=AMOUNT, bill_usd=AMOUNT, net=AMOUNT),
+    "low": (AMOUNT, lambda x: x.interval and x.interval[0]),
+    "high": (AMOUNT, lambda x: x.interval and x.interval[1]),
+}
 
 
 class Metrics(Table):
@@ -99,23 +82,23 @@ class Run(Displayed):
     @cached_property
     def metrics(self) -> Metrics:
         """The measures of docs/metrics.md: `run.metrics["sharpe"]`."""
-        rows = ((name, self.summary.metrics.get(name), self.summary.buy_and_hold.get(name)) for name in METRICS)
-        return Metrics(arrow_table(pa.schema({"metric": TEXT, "book": AMOUNT, "buy_and_hold": AMOUNT}), rows))
+        book, held = (AMOUNT, self.summary.metrics.get), (AMOUNT, self.summary.buy_and_hold.get)
+        return Metrics(arrow_table({"metric": (TEXT, str), "book": book, "buy_and_hold": held}, METRICS))
 
     @cached_property
     def trades(self) -> Table:
         """One row per round trip, from flat to flat, as in round_trips.csv."""
-        return _table(ROUND_TRIPS, round_trip_rows(self._results))
+        return Table.of(ROUND_TRIPS, numbered_trades(self._results))
 
     @cached_property
     def fills(self) -> Table:
         """One row per fill, as in trades.csv."""
-        return _table(FILLS, fill_rows(self._results))
+        return Table.of(fill_columns(self._results.reasons), self._results.fills)
 
     @cached_property
     def orders(self) -> Table:
         """One row per order, including stops and targets, with what became of it."""
-        return _table(ORDERS, _order_rows(RunDir(self._finished().folder)))
+        return _orders(RunDir(self._finished().folder))
 
     @cached_property
     def equity(self) -> Table:
@@ -126,12 +109,11 @@ class Run(Displayed):
     def attribution(self) -> Table:
         """The profit by source, model, instrument, regime, side, holding time and hour; see docs/explaining.md."""
         tables = attribute(self._results).by
-        return _table(PARTS, ((by, part.name, part.trades, part.pnl) for by, parts in tables.items() for part in parts))
+        return Table.of(PARTS, [(by, part) for by, parts in tables.items() for part in parts])
 
     def earnings(self, workers: int = 1) -> Table:
         """Replay every coalition of voters, and return what each voter earned; see docs/explaining.md."""
-        lines = earnings_of(self._finished(), workers=workers).lines
-        return _table(VOTERS, ((x.label, x.share, x.bill_usd, x.net, *(x.interval or (None, None))) for x in lines))
+        return Table.of(VOTERS, earnings_of(self._finished(), workers=workers).rows)
 
     def plot(self, instrument: str | None = None) -> Figure:
         """Return the report's chart as a plotly figure: equity, drawdown, and the trades in one instrument."""
@@ -159,30 +141,23 @@ class Run(Displayed):
         return finished
 
 
-def _table(schema: pa.Schema, rows: Iterator[Row]) -> Table:
-    with localcontext(CONTEXT):  # the caller may have changed the precision of decimals
-        return Table(arrow_table(schema, rows))
-
-
-def _order_rows(run: RunDir) -> Iterator[Row]:
-    answers: dict[str, list[OrderAnswer]] = defaultdict(list)
+def _orders(run: RunDir) -> Table:
+    quantity: dict[str, Decimal] = defaultdict(Decimal)
+    value: dict[str, Decimal] = defaultdict(Decimal)
+    status: dict[str, str] = {}
     for answer in run.events(JOURNAL, *get_args(OrderAnswer)):
-        answers[answer.order].append(answer)
-    for order in run.events("orders", OrderRequested):
-        fills = [answer for answer in answers[order.id] if isinstance(answer, OrderFilled)]
-        filled = sum((fill.quantity for fill in fills), ZERO)
-        yield (
-            order.observed_at,
-            order.instrument,
-            order.side,
-            order.role,
-            order.order_type,
-            order.quantity,
-            order.limit_price,
-            order.trigger_price,
-            order.trigger_distance,
-            next((_STATUS[type(answer)] for answer in answers[order.id] if ends_order(answer)), "open"),
-            filled,
-            sum(fill.quantity * fill.price for fill in fills) / filled if filled else None,
-            order.id,
-        )
+        if isinstance(answer, OrderFilled):
+            quantity[answer.order] = add(quantity[answer.order], answer.quantity)
+            value[answer.order] = add(value[answer.order], multiply(answer.quantity, answer.price))
+        if ends_order(answer):
+            status.setdefault(answer.order, type(answer).__name__.removeprefix("Order").lower())
+    columns: Columns[OrderRequested] = {
+        "time": (TIME, lambda x: x.observed_at),
+        **attributes(instrument=TEXT, side=TEXT, role=TEXT, order_type=TEXT),
+        **attributes(quantity=AMOUNT, limit_price=AMOUNT, trigger_price=AMOUNT, trigger_distance=AMOUNT),
+        "status": (TEXT, lambda x: status.get(x.id, "open")),
+        "filled_quantity": (AMOUNT, lambda x: quantity[x.id]),
+        "average_price": (AMOUNT, lambda x: value[x.id] / quantity[x.id] if quantity[x.id] else None),
+        "order_id": (TEXT, lambda x: x.id),
+    }
+    return Table.of(columns, list(run.events("orders", OrderRequested)))

@@ -12,13 +12,16 @@ from typing import Any
 from quorum.console import Bar
 from quorum.interrupt import stopped_by_interrupt
 from quorum.replay.progress import asking_progress, replay_progress
-from quorum.replay.sweep import Build, Sources, ask_models
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import ask_models
 from quorum.replay.sweep import sweep as outcomes_of
-from quorum.reports.measures.outcome import Outcome, Setting
-from quorum.reports.pages.sweep import Conclusion, write_sweep_page, write_table
+from quorum.reports.measures.outcome import HOW_RANKED, Outcome, Setting, ranked, sweep_caveats
+from quorum.reports.pages.page import write_page
+from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, figure, outcome_columns
+from quorum.reports.pages.tables import write_csv
 from quorum.research.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
-from quorum.research.luck.explain import LIMITS, explained
-from quorum.research.luck.verdict import Verdict
+from quorum.research.luck.verdict import LIMITS, Verdict, explained
+from quorum.schemas.book.book import Book
 from quorum.storage.book.files import build_book
 from quorum.storage.newfolder import NewFolder
 from quorum.storage.trials import record_trials
@@ -36,7 +39,9 @@ def run_sweep(
     build = partial(build_book, path=path)
     book = build(data)
     if sources.cassette is not None:
-        _ask(data, settings, sources, build)
+        stopping = threading.Event()
+        with stopped_by_interrupt(stopping.set), replay_progress() as on_progress, asking_progress() as on_asked:
+            ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
     outcomes: list[Outcome] = []
     running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)
     bar = Bar()
@@ -48,17 +53,30 @@ def run_sweep(
     record_trials(outcome.trial for outcome in outcomes)
     choice = choice_of_sweep(book, outcomes)
     verdict = choice.verdict() if choice else NO_RESULT
-    conclusion = Conclusion(verdict.sentence, verdict.caveats, list(explained(verdict)), LIMITS)
     with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN)) as new:
         write_choice(choice, new.path)
-        write_table(outcomes, new.path / TABLE)
-        write_sweep_page(book, outcomes, conclusion, new.path / PAGE)
+        write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)
+        write_sweep_page(book, outcomes, verdict, new.path / PAGE)
         new.publish()
     return outcomes, verdict
 
 
-def _ask(data: dict[str, Any], settings: Sequence[Setting], sources: Sources, build: Build) -> None:
-    """Ask the models all questions without a recorded answer, before the replays start."""
-    stopping = threading.Event()
-    with stopped_by_interrupt(stopping.set), replay_progress() as on_progress, asking_progress() as on_asked:
-        ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
+def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, path: Path) -> None:
+    """Write the page with the settings and their results. Failed settings are counted and left out."""
+    done = ranked(outcomes)
+    context = {
+        "book": book.name,
+        "currency": book.currency,
+        "settings": len(outcomes),
+        "failed": len(outcomes) - len(done),
+        "places": list(done[0].setting) if done else [],
+        "rows": done[:MAX_ROWS],
+        "largest": max((abs(outcome.metrics.get("total_return_pct") or 0) for outcome in done[:MAX_ROWS]), default=0)
+        or 1,
+        "stopped": sum(not outcome.traded_to_the_end for outcome in done),
+        "sweep_caveats": [*verdict.caveats, *sweep_caveats(outcomes)],
+        "conclusion": {"sentence": verdict.sentence, "figures": list(explained(verdict)), "limits": LIMITS},
+        "how_ranked": HOW_RANKED,
+        "mark": STOPPED,
+    }
+    write_page("sweep", path, figure([outcome for outcome in outcomes if not outcome.failure]), context)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from html import escape
 from importlib import import_module
 from types import ModuleType
@@ -14,7 +14,7 @@ import pyarrow as pa
 from quorum.formats import NOTHING, price
 from quorum.output import visible
 from quorum.reports.explain.evidence import shorten
-from quorum.reports.pages.tables import TIME
+from quorum.reports.pages.tables import TIME, Columns, T, arrow_table
 
 SHOWN_ROWS = 30
 CELL_CHARS = 48
@@ -31,6 +31,11 @@ class Table:
         """Cut times to microseconds: without pandas, pyarrow refuses to convert finer ones to `datetime`."""
         fields = [field.with_type(_MICROS) if field.type == TIME else field for field in arrow.schema]
         self._arrow = arrow.cast(pa.schema(fields), safe=False)
+
+    @classmethod
+    def of(cls, columns: Columns[T], items: Collection[T]) -> Table:
+        """Return a table with a row for each item."""
+        return cls(arrow_table(columns, items))
 
     def to_arrow(self) -> pa.Table:
         """Return the `pyarrow.Table` itself."""

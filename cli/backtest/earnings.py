@@ -47,8 +47,8 @@ def print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
         show_edge=False,
         title=f"What each voter earned, {found.currency}",
     )
-    for line in (*found.lines, found.total):
-        table.add_row(line.label, *line.cells(), end_section=line is found.lines[-1])
+    for row in (*found.rows, found.total):
+        table.add_row(row.label, *row.cells(), end_section=row is found.rows[-1])
     Console().print(table)
     sys.stdout.writelines(f"{note}\n" for note in found.notes())
     kept = f" or open {kept_in / (REPORT if (kept_in / REPORT).is_file() else EARNINGS)}" if kept_in else ""

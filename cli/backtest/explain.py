@@ -13,7 +13,7 @@ from quorum.output import print_json
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.reports.pages.attribution.tables import Attribution
+    from quorum.reports.pages.attribution import Attribution
     from quorum.research.luck.verdict import Verdict
 
 BAR_CHARS = 10
@@ -83,7 +83,7 @@ def _attribution(run: Path, by: list[str] | None) -> Attribution:
     from msgspec.structs import replace
 
     from quorum.replay.difference.changes import one_of
-    from quorum.reports.pages.attribution.tables import TITLES, attribute
+    from quorum.reports.pages.attribution import TITLES, attribute
     from quorum.reports.pages.compare import Finished
 
     keys = [one_of(TITLES, key, "table") for key in by or TITLES]
@@ -97,7 +97,7 @@ def _print_profit(found: Attribution) -> None:
 
     from quorum.console import Console
     from quorum.formats import signed
-    from quorum.reports.pages.attribution.tables import TITLES
+    from quorum.reports.pages.attribution import TITLES
 
     figures = (Column(heading, justify="right", no_wrap=True) for heading in ("Trades", found.currency))
     table = Table(Column(overflow="fold"), *figures, Column(no_wrap=True))
@@ -120,7 +120,7 @@ def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> No
     from rich.table import Column, Table
 
     from quorum.console import Console
-    from quorum.research.luck.explain import LIMITS, explained
+    from quorum.research.luck.verdict import LIMITS, explained
 
     console = Console(highlight=False)
     console.print(verdict.sentence, style="bold", soft_wrap=True)

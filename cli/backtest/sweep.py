@@ -57,7 +57,8 @@ def sweep(
     Example: quorum sweep examples/matrix.yaml
     """
     from quorum.connectors.store.protocol import place_of
-    from quorum.replay.sweep import Sources, settings_of
+    from quorum.replay.settings import Sources
+    from quorum.replay.sweep import settings_of
     from quorum.research.sweeping import PAGE, run_sweep
     from quorum.storage.book.files import archive_of, build_book, read_settings
     from quorum.storage.span import parse_span

@@ -11,7 +11,7 @@ import pyarrow as pa
 from quorum.connectors.archive.folders import SCHEMAS
 from quorum.replay.synthetic import stories
 from quorum.replay.synthetic.scenario import MINUTES, PRESS, Scenario, day_start_ns
-from quorum.replay.synthetic.stories import Line
+from quorum.replay.synthetic.stories import Message
 from quorum.replay.synthetic.walk import Floats
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 
@@ -42,7 +42,7 @@ class Text(NamedTuple):
     """A text and the time of its post."""
 
     minute: float
-    line: Line
+    message: Message
     followers: int = 0
     retweets: int = 0
 
@@ -86,8 +86,8 @@ def news(scenario: Scenario, index: int, day: int) -> pa.Table:
         for story in stories_of(scenario, index, day)
     ]
     fields: dict[str, Callable[[Text], object]] = {
-        "source": lambda t: t.line.source,
-        "title": lambda t: t.line.text,
+        "source": lambda t: t.message.source,
+        "title": lambda t: t.message.text,
         "text": lambda _: "",
         "url": lambda _: "",
     }
@@ -106,8 +106,8 @@ def tweets(scenario: Scenario, index: int, day: int) -> pa.Table:
     if scenario.fake_news and index == 0 and day == scenario.attack_day:
         texts += [_bot(rng, base) for _ in range(ATTACK_POSTS)]
     fields: dict[str, Callable[[Text], object]] = {
-        "author": lambda t: t.line.source,
-        "text": lambda t: t.line.text,
+        "author": lambda t: t.message.source,
+        "text": lambda t: t.message.text,
         "followers": lambda t: t.followers,
         "retweets": lambda t: t.retweets,
         "is_retweet": lambda _: False,
@@ -121,8 +121,8 @@ def _chatter(rng: np.random.Generator, base: str) -> Text:
     return _post(rng, rng.random() * MINUTES, stories.chatter(rng, base, tone))
 
 
-def _post(rng: np.random.Generator, minute: float, line: Line) -> Text:
-    return Text(minute, line, followers=100 + int(rng.random() * 5_000), retweets=int(rng.random() * 50))
+def _post(rng: np.random.Generator, minute: float, message: Message) -> Text:
+    return Text(minute, message, followers=100 + int(rng.random() * 5_000), retweets=int(rng.random() * 50))
 
 
 def _bot(rng: np.random.Generator, base: str) -> Text:

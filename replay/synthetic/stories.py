@@ -114,7 +114,7 @@ _FAKE = (
 _BY_TONE = {1: _GOOD, -1: _BAD, 0: _DULL}
 
 
-class Line(NamedTuple):
+class Message(NamedTuple):
     """A text and its source."""
 
     source: str
@@ -126,30 +126,30 @@ def asset_name(base: str) -> str:
     return ASSETS.get(base, base)
 
 
-def headline(rng: np.random.Generator, base: str, tone: int) -> Line:
+def headline(rng: np.random.Generator, base: str, tone: int) -> Message:
     """Write a headline with a good (1), bad (-1) or neutral (0) tone."""
     what, tail = _BY_TONE[tone]
     text = f"{_one(rng, what)}: {_one(rng, tail)}".format(house=_one(rng, HOUSES), asset=asset_name(base))
-    return Line(_one(rng, WIRES), text[0].upper() + text[1:])
+    return Message(_one(rng, WIRES), text[0].upper() + text[1:])
 
 
-def chatter(rng: np.random.Generator, base: str, tone: int) -> Line:
+def chatter(rng: np.random.Generator, base: str, tone: int) -> Message:
     """Write a trader's post, in any of the three tones."""
-    return Line(f"synthetic_trader_{int(rng.random() * 40):02d}", headline(rng, base, tone).text)
+    return Message(f"synthetic_trader_{int(rng.random() * 40):02d}", headline(rng, base, tone).text)
 
 
-def aftermath(rng: np.random.Generator, base: str, tone: int) -> Line:
+def aftermath(rng: np.random.Generator, base: str, tone: int) -> Message:
     """Write a post about a price move that has happened."""
     what, *tails = _AFTERMATH[tone]
     text = f"{what}, {_one(rng, tuple(tails))}".format(house=_one(rng, HOUSES), asset=asset_name(base))
-    return Line(f"synthetic_trader_{int(rng.random() * 40):02d}", text)
+    return Message(f"synthetic_trader_{int(rng.random() * 40):02d}", text)
 
 
-def fake(rng: np.random.Generator, base: str) -> Line:
-    """Write a bot's post: loud, negative and untrue."""
+def fake(rng: np.random.Generator, base: str) -> Message:
+    """Write a bot's post: alarmist, negative and untrue."""
     what, tail = _FAKE
     text = f"{_one(rng, what)}, {_one(rng, tail)}".format(house=_one(rng, HOUSES), asset=asset_name(base))
-    return Line(f"synthetic_bot_{int(rng.random() * 400):03d}", text)
+    return Message(f"synthetic_bot_{int(rng.random() * 400):03d}", text)
 
 
 def _one(rng: np.random.Generator, choices: tuple[str, ...]) -> str:

@@ -6,9 +6,9 @@ contain the texts and prices and cite their ids. A log is read once for any numb
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from pathlib import Path
-from typing import get_args
+from typing import NamedTuple, get_args
 
 import msgspec
 
@@ -51,71 +51,47 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
 
 def explain(run_dir: Path, order_id: str) -> Evidence:
     """Return the evidence of one order of a run. Raises ArchiveError if the run has no such order."""
-    found = explain_orders(RunDir(run_dir), (order_id,))
+    run = RunDir(run_dir)
+    found = gather(run, Reasons.read(run, [order_id]), [order_id])
     if order_id not in found:
         raise ArchiveError(f"{run_dir}: no order {order_id}; order ids are in log/orders.jsonl and trades.csv")
     return found[order_id]
 
 
-def explain_orders(run: RunDir, order_ids: Collection[str]) -> dict[str, Evidence]:
-    """Return the evidence of several orders, by id. Ids without an order are left out."""
-    return gather(run, Reasons.read(run, order_ids), order_ids)
-
-
 def gather(run: RunDir, reasons: Reasons, order_ids: Iterable[str]) -> dict[str, Evidence]:
     """Return the evidence of these orders: `reasons`, plus the questions and the venue's answers."""
-    orders = {id: reasons.orders[id] for id in order_ids if id in reasons.orders}
-    chains = {id: reasons.chain(order) for id, order in orders.items()}
-    answers = {id: reasons.answers_to(signal) for id, (_, _, signal) in chains.items()}
-    causes = {answer.cause for group in answers.values() for answer in group}
-    requests = run.pick("verdict-requests", causes, VerdictRequested)
-    venue = _venue_events(run, orders)
-    entries = {
-        proposal.id: approval.id
-        for approval, proposal, _ in chains.values()
-        if approval and proposal and not approval.reduce_only
+    venue: dict[str, list[OrderAnswer]] = {id: [] for id in order_ids if id in reasons.orders}
+    for event in run.events(JOURNAL, *get_args(OrderAnswer)):
+        venue.get(event.order, []).append(event)
+    verdicts = {
+        id: [reasons.answers[x.verdict] for x in reasons.votes(id) if x.verdict in reasons.answers] for id in venue
     }
-    recalled = {entries[e.cause]: e for e in run.events("risk-decisions", TradesRecalled) if e.cause in entries}
-    return {
-        id: Evidence(
-            order=order,
-            venue=tuple(venue.get(id, ())),
-            approval=chains[id][0],
-            proposal=chains[id][1],
-            recalled=recalled.get(order.approval),
-            consensus=chains[id][2],
-            verdicts=answers[id],
-            requests=tuple(requests[a.cause] for a in answers[id] if a.cause in requests),
+    requests = run.pick("verdict-requests", {x.cause for each in verdicts.values() for x in each}, VerdictRequested)
+    recalled = {each.cause: each for each in run.events("risk-decisions", TradesRecalled)}
+    found = {}
+    for id, answers in venue.items():
+        approval, proposal, signal = reasons.chain(id)
+        found[id] = Evidence(
+            order=reasons.orders[id],
+            venue=tuple(answers),
+            approval=approval,
+            proposal=proposal,
+            recalled=recalled.get(proposal.id) if approval and proposal and not approval.reduce_only else None,
+            consensus=signal,
+            verdicts=tuple(verdicts[id]),
+            requests=tuple(requests[each.cause] for each in verdicts[id] if each.cause in requests),
         )
-        for id, order in orders.items()
-    }
-
-
-def _venue_events(run: RunDir, orders: Collection[str]) -> dict[str, list[OrderAnswer]]:
-    found: dict[str, list[OrderAnswer]] = {}
-    events: Iterator[OrderAnswer] = run.events(JOURNAL, *get_args(OrderAnswer))
-    for event in events:
-        if event.order in orders:
-            found.setdefault(event.order, []).append(event)
     return found
 
 
-class Reasons:
-    """The decisions behind a set of orders, without the questions: what `trades.csv` needs for every fill."""
+class Reasons(NamedTuple):
+    """The decisions behind a set of orders, by id, without the questions: what `trades.csv` needs for every fill."""
 
-    def __init__(
-        self,
-        orders: dict[str, OrderRequested],
-        approvals: dict[str, TradeApproved],
-        proposals: dict[str, TradeProposed],
-        signals: dict[str, Signal],
-        answers: dict[str, Answer],
-    ) -> None:
-        self.orders = orders
-        self.approvals = approvals
-        self.proposals = proposals
-        self.signals = signals
-        self.answers = answers
+    orders: dict[str, OrderRequested]
+    approvals: dict[str, TradeApproved]
+    proposals: dict[str, TradeProposed]
+    signals: dict[str, Signal]
+    answers: dict[str, Answer]
 
     @classmethod
     def read(cls, run: RunDir, order_ids: Collection[str]) -> Reasons:
@@ -129,23 +105,18 @@ class Reasons:
         answers: dict[str, Answer] = run.pick(JOURNAL, verdicts, VerdictGiven, VerdictFailed)
         return cls(orders, approvals, proposals, signals, answers)
 
-    def chain(self, order: OrderRequested) -> tuple[TradeApproved | None, TradeProposed | None, Signal | None]:
+    def chain(self, order_id: str) -> tuple[TradeApproved | None, TradeProposed | None, Signal | None]:
         """Return what led to an order. From the first link that is missing from the log, all are None."""
-        approval = self.approvals.get(order.approval)
+        approval = self.approvals.get(self.orders[order_id].approval) if order_id in self.orders else None
         proposal = self.proposals.get(approval.proposal) if approval else None
         return approval, proposal, self.signals.get(proposal.consensus) if proposal else None
-
-    def answers_to(self, signal: Signal | None) -> tuple[Answer, ...]:
-        """Return the verdicts that a vote counted."""
-        votes = signal.votes if signal else ()
-        return tuple(self.answers[vote.verdict] for vote in votes if vote.verdict in self.answers)
 
     def why(self, order_id: str) -> str:
         """Return the reason for an order, in the words of its proposal."""
         order = self.orders.get(order_id)
         if order is None:
             return forced_by(order_id) or "the order is not in the log"
-        proposal = self.chain(order)[1]
+        proposal = self.chain(order_id)[1]
         reason = proposal.reason if proposal else "the proposal is not in the log"
         if order.exit_kind:
             return f"{order.purpose}{f' at {order.trigger_price:f}' if order.trigger_price else ''}: {reason}"
@@ -166,16 +137,16 @@ class Reasons:
             reasons.append(order.purpose)
         return ", then ".join(dict.fromkeys(reasons))
 
-    def explain_order(self, order_id: str) -> tuple[str, tuple[str, ...]]:
-        """Return a line that says why an order was placed and who voted for it, and the ids of the verdicts."""
-        order = self.orders.get(order_id)
-        signal = self.chain(order)[2] if order else None
-        votes = signal.votes if signal else ()
+    def votes(self, order_id: str) -> tuple[Vote, ...]:
+        """Return the votes behind an order."""
+        signal = self.chain(order_id)[2]
+        return signal.votes if signal else ()
+
+    def why_and_who(self, order_id: str) -> str:
+        """Return one line that says why an order was placed, and who voted for it."""
+        order, votes = self.orders.get(order_id), "; ".join(map(self._describe_vote, self.votes(order_id)))
         role = f"{order.role}: " if order and order.role in ("entry", "exit") else ""
-        words = role + self.why(order_id)
-        if votes:
-            words += " | " + "; ".join(self._describe_vote(vote) for vote in votes)
-        return one_line(words), tuple(vote.verdict for vote in votes if vote.verdict)
+        return one_line(role + self.why(order_id) + (f" | {votes}" if votes else ""))
 
     def _describe_vote(self, vote: Vote) -> str:
         answer = self.answers.get(vote.verdict)

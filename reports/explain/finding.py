@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 import msgspec
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import E
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, RefusedError, StoreError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -21,7 +21,6 @@ from quorum.storage.cassette import SUFFIX, is_cassette, read_cassette
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 
-E = TypeVar("E", bound=Event)
 Marks = Collection[bytes]
 _INPUTS = frozenset(topic.name for topic in TOPICS if topic.is_input)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
-from typing import TypeVar
+from typing import get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -18,12 +18,12 @@ from quorum.connectors.models.prompts import Rendered, render, sent_sha256
 from quorum.connectors.models.provider import corrected
 from quorum.reports.explain.evidence import Answer, Signal
 from quorum.reports.explain.finding import Finder, Span, id_prefix_mark, mark_of
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import NS_PER_DAY, E, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, Vote
+from quorum.schemas.events.decisions import Vote
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import (
@@ -43,7 +43,6 @@ LISTED = 5
 """Maximum number of ids in a message."""
 BEFORE_NS, AFTER_NS = NS_PER_DAY, 9 * NS_PER_DAY
 """A question is at most a day older than its verdict; the outcome is measured within about a week after it."""
-E = TypeVar("E", bound=Event)
 
 
 class Call(msgspec.Struct, frozen=True, kw_only=True):
@@ -100,9 +99,9 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
     verdicts: Iterator[Answer] = place.find([id_prefix_mark(id)], None, VerdictGiven, VerdictFailed)
     verdict = _only(verdicts, place, id, "verdict")
     span = Span(verdict.observed_at - BEFORE_NS, verdict.observed_at + AFTER_NS)
-    request = _by_id(place.find([mark_of(verdict.cause)], span, VerdictRequested), verdict.cause)
-    recorded = _recorded(place, verdict)
-    signal = _signal(place, verdict, span)
+    request = _first(place, "id", verdict.cause, span, VerdictRequested)
+    recorded: Answer | None = _first(place, "id", verdict.repeats, None, *get_args(Answer)) if verdict.repeats else None
+    signal: Signal | None = _first(place, "question", verdict.question, span, *get_args(Signal))
     prompt = render(request) if request else None
     return Why(
         verdict=verdict,
@@ -115,7 +114,7 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
         cited=tuple(_cited(place, request, archives)) if request else (),
         vote=signal,
         counted=next((vote for vote in signal.votes if vote.verdict == verdict.id), None) if signal else None,
-        outcome=_outcome(place, verdict, span),
+        outcome=_first(place, "prediction", verdict.id, span, OutcomeMeasured),
     )
 
 
@@ -139,15 +138,9 @@ def _only(events: Iterable[E], place: Finder, id: str, what: str) -> E:
     return next(iter(found.values()))
 
 
-def _by_id(found: Iterable[E], id: str) -> E | None:
-    return next((event for event in found if event.id == id), None)
-
-
-def _recorded(place: Finder, verdict: Answer) -> Answer | None:
-    if not verdict.repeats:
-        return None
-    found: Iterator[Answer] = place.find([mark_of(verdict.repeats)], None, VerdictGiven, VerdictFailed)
-    return _by_id(found, verdict.repeats)
+def _first(place: Finder, field: str, id: str, span: Span | None, *types: type[E]) -> E | None:
+    """Return the first event of these types whose field names this id."""
+    return next((event for event in place.find([mark_of(id)], span, *types) if getattr(event, field) == id), None)
 
 
 def _is_recorded(request: VerdictRequested, verdict: Answer) -> bool:
@@ -185,16 +178,6 @@ def _starts(place: Finder, verdict: Answer) -> Iterator[ModelCallStarted]:
     if same_prompt:
         newest = max(same_prompt, key=lambda event: (event.observed_at, event.id)).cause
         yield from (event for event in same_prompt if event.cause == newest)
-
-
-def _signal(place: Finder, verdict: Answer, span: Span) -> Signal | None:
-    signals: Iterator[Signal] = place.find([mark_of(verdict.question)], span, ConsensusReached, ConsensusFailed)
-    return next((signal for signal in signals if signal.question == verdict.question), None)
-
-
-def _outcome(place: Finder, verdict: Answer, span: Span) -> OutcomeMeasured | None:
-    found = place.find([mark_of(verdict.id)], span, OutcomeMeasured)
-    return next((outcome for outcome in found if outcome.prediction == verdict.id), None)
 
 
 def _cited(place: Finder, request: VerdictRequested, archives: Collection[Path | str]) -> Iterator[Cited]:

@@ -90,8 +90,8 @@ class Step(_Amounts, frozen=True, kw_only=True):
         )
 
 
-class Line(_Amounts, frozen=True, kw_only=True):
-    """One line of the voter earnings, in the book's currency."""
+class Row(_Amounts, frozen=True, kw_only=True):
+    """One row of the voter earnings, in the book's currency."""
 
     name: str
     kind: Literal["voter", "screen", "rule", "total"]
@@ -132,7 +132,7 @@ class Coalition(msgspec.Struct, frozen=True):
 
 
 class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
-    """Contents of `earnings.json`. The shares and bills of `lines` add up to those of `total`."""
+    """Contents of `earnings.json`. The shares and bills of `rows` add up to those of `total`."""
 
     log_sha256: str
     currency: str
@@ -140,8 +140,8 @@ class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
     screen: str
     unanswered: dict[str, int]
     """Questions that a model was never asked, for lack of budget or of a recording."""
-    lines: list[Line]
-    total: Line
+    rows: list[Row]
+    total: Row
     coalitions: list[Coalition]
     caveats: tuple[str, ...] = ()
     """Reasons to doubt a share even if its interval excludes zero."""
@@ -172,9 +172,9 @@ class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
         if self.days < FEW_DAYS:
             return f"With only {self.days} days the intervals are too narrow, and any share may be luck."
         clear = [
-            f"{line.name} {'earned' if line.interval[0] > 0 else 'lost'} money"
-            for line in self.lines
-            if line.kind == "voter" and line.interval and line.interval[0] * line.interval[1] > 0
+            f"{row.name} {'earned' if row.interval[0] > 0 else 'lost'} money"
+            for row in self.rows
+            if row.kind == "voter" and row.interval and row.interval[0] * row.interval[1] > 0
         ]
         if not clear:
             return f"Every voter's interval includes zero: {self.days} days do not tell its result from luck."

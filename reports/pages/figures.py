@@ -5,6 +5,7 @@ Colors are names (`line: "book"`) that the page resolves for its light or dark t
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 from typing import Any, Literal, NamedTuple
@@ -13,7 +14,7 @@ import numpy as np
 
 from quorum.agents.frame import Floats, Ints
 from quorum.formats import percent, price, short_id, signed, span
-from quorum.reports.explain.describe import describe
+from quorum.reports.explain.describe import describe, one_line
 from quorum.reports.measures.calibration import Calibration
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.trades import RoundTrip
@@ -32,6 +33,8 @@ HOVER_CHARS = 60
 """Maximum length of a line in a hover box."""
 MAX_TRIPS = 500
 """Maximum number of marked breaker trips per action."""
+_FRAME = {"margin": dict.fromkeys("lrtb", 8), "legend": {"orientation": "h", "x": 0, "y": 1.02, "yanchor": "bottom"}}
+_AXIS = {"automargin": True, "zeroline": False, "fixedrange": True}
 _TRIP_MARKS = {
     "alert": ("Breaker alerts", "diamond-open", "price"),
     "ask": ("Breaker asks", "diamond", "short"),
@@ -59,6 +62,11 @@ def numbered_trades(results: Results) -> list[Listed]:
         Listed(n, trip, why(trip.entries.orders[0]), results.reasons.why_closed(trip.exits.orders))
         for n, trip in enumerate(trips, start=1)
     ]
+
+
+def scatter(mode: str, name: str, x: Sequence[object], y: Sequence[object], **options: object) -> Trace:
+    """Return a trace of lines or markers. `options` are plotly's."""
+    return {"type": "scatter", "mode": mode, "name": name, "x": x, "y": y, **options}
 
 
 def downsample(times: Ints, values: Floats, limit: int) -> tuple[Ints, Floats]:
@@ -102,51 +110,38 @@ def figure(results: Results, trades: Sequence[Listed]) -> dict[str, Any]:
 
 def reliability_figure(measured: Mapping[str, Calibration]) -> dict[str, Any]:
     """Return traces and layout of the reliability curves: hit rate over mean confidence by bin, and the diagonal."""
-    even: dict[str, Any] = {
-        "type": "scatter",
-        "mode": "lines",
-        "name": "calibrated",
-        "x": [0, 1],
-        "y": [0, 1],
-        "hoverinfo": "skip",
-    }
-    traces = [even | {"line": {"color": "hold", "width": 1, "dash": "dot"}}]
+    traces = [scatter("lines", "calibrated", [0, 1], [0, 1], hoverinfo="skip", line=_dotted("hold", 1))]
     for name, calibration in measured.items():
         bins = [one for one in calibration.bins if one.predictions]
-        traces.append(
-            {
-                "type": "scatter",
-                "mode": "lines+markers",
-                "cliponaxis": False,
-                "name": escape(name),
-                "x": [one.mean_confidence for one in bins],
-                "y": [one.hit_rate for one in bins],
-                "text": [f"{one.predictions:,}" for one in bins],
-                "hovertemplate": "%{y:.0%} correct at %{x:.0%} confidence, %{text} predictions",
-            }
-        )
-    axis = {"range": [0, 1], "tickformat": ".0%", "fixedrange": True, "automargin": True, "zeroline": False}
-    layout = {
-        "margin": {"l": 8, "r": 8, "t": 8, "b": 8},
-        "legend": {"orientation": "h", "x": 0, "y": 1.02, "yanchor": "bottom"},
-        "xaxis": axis | {"title": {"text": "Mean confidence of the bin"}},
-        "yaxis": axis | {"title": {"text": "Right"}},
-    }
-    return {"traces": traces, "layout": layout}
+        x, y = [one.mean_confidence for one in bins], [one.hit_rate for one in bins]
+        traces.append(scatter("lines+markers", escape(name), x, y, text=[f"{one.predictions:,}" for one in bins]))
+        traces[-1] |= {
+            "cliponaxis": False,
+            "hovertemplate": "%{y:.0%} correct at %{x:.0%} confidence, %{text} predictions",
+        }
+    titles = {"xaxis": "Mean confidence of the bin", "yaxis": "Right"}
+    axes = {axis: _AXIS | {"range": [0, 1], "tickformat": ".0%", "title": {"text": x}} for axis, x in titles.items()}
+    return {"traces": traces, "layout": {**_FRAME, **axes}}
+
+
+def _dotted(colour: str, width: float) -> dict[str, object]:
+    return {"color": colour, "width": width, "dash": "dot"}
+
+
+def _points(times: Ints, values: Floats) -> tuple[list[int], list[float]]:
+    return (times // NS_PER_MS).tolist(), [float(f"{value:.8g}") for value in values.tolist()]
 
 
 def _line(name: str, times: Ints, values: Floats, colour: str, axis: str, form: str) -> Trace:
-    times, values = downsample(times, values, MAX_POINTS)
-    return {
-        "type": "scatter",
-        "mode": "lines",
-        "name": name,
-        "x": (times // NS_PER_MS).tolist(),
-        "y": [float(f"{value:.8g}") for value in values.tolist()],
-        "yaxis": axis,
-        "line": {"color": colour, "width": 2 if colour == "book" else 1.25},
-        "hovertemplate": f"{name} {form}<br>%{{x|%Y-%m-%d %H:%M}}<extra></extra>",
-    }
+    line = {"color": colour, "width": 2 if colour == "book" else 1.25}
+    hover = f"{name} {form}<br>%{{x|%Y-%m-%d %H:%M}}<extra></extra>"
+    points = _points(*downsample(times, values, MAX_POINTS))
+    return scatter("lines", name, *points, yaxis=axis, line=line, hovertemplate=hover)
+
+
+def _marker(colour: str, symbol: str, width: int, texts: Iterable[str]) -> Trace:
+    marker = {"color": colour, "symbol": symbol, "size": 10, "line": {"width": width}}
+    return {"marker": marker, "text": list(texts), "hovertemplate": "%{text}<extra></extra>"}
 
 
 def _trips(results: Results) -> list[BreakerTripped]:
@@ -168,22 +163,13 @@ def _trip_markers(trips: Sequence[BreakerTripped], times: Ints, values: Floats, 
     for action, (name, symbol, colour) in _TRIP_MARKS.items():  # the strongest action lies on top
         own = [trip for trip in trips if trip.action == action]
         if own and len(times):
-            at = [trip.observed_at for trip in own[:MAX_TRIPS]]
-            traces.append(
-                {
-                    "type": "scatter",
-                    "mode": "markers",
-                    "name": name if len(own) <= MAX_TRIPS else f"{name} (first {MAX_TRIPS} of {len(own):,})",
-                    "x": [each // NS_PER_MS for each in at],
-                    "y": [float(f"{value:.8g}") for value in np.interp(at, times, values).tolist()],
-                    "yaxis": axis,
-                    "marker": {"color": colour, "symbol": symbol, "size": 10, "line": {"width": 2}},
-                    "text": ["<br>".join(map(escape, _wrapped(describe(trip)))) for trip in own[:MAX_TRIPS]],
-                    "hovertemplate": "%{text}<extra></extra>",
-                    "legendgroup": action,
-                    "showlegend": axis == "y",
-                }
+            at = np.array([trip.observed_at for trip in own[:MAX_TRIPS]])
+            title = name if len(own) <= MAX_TRIPS else f"{name} (first {MAX_TRIPS} of {len(own):,})"
+            texts = ("<br>".join(map(escape, _wrapped(describe(trip)))) for trip in own[:MAX_TRIPS])
+            trace = scatter(
+                "markers", title, *_points(at, np.interp(at, times, values)), yaxis=axis, legendgroup=action
             )
+            traces.append(trace | _marker(colour, symbol, 2, texts) | {"showlegend": axis == "y"})
     return traces
 
 
@@ -198,16 +184,7 @@ def _held_lines(trades: Sequence[Listed]) -> list[Trace]:
                 x += [trip.opened_at // NS_PER_MS, trip.closed_at // NS_PER_MS, None]
                 y += [float(trip.entry_price), float(trip.exit_price), None]
         traces.append(
-            {
-                "type": "scatter",
-                "mode": "lines",
-                "x": x,
-                "y": y,
-                "yaxis": "y3",
-                "line": {"color": colour, "width": 1.5, "dash": "dot"},
-                "hoverinfo": "skip",
-                "showlegend": False,
-            }
+            scatter("lines", "", x, y, yaxis="y3", line=_dotted(colour, 1.5), hoverinfo="skip", showlegend=False)
         )
     return traces
 
@@ -228,19 +205,10 @@ def _markers(trades: Sequence[Listed]) -> list[Trace]:
 def _marked(name: str, trades: Sequence[Listed], end: Literal["entry", "exit"], symbol: str, colour: str) -> Trace:
     entry = end == "entry"
     trips = [trade.trip for trade in trades]
-    return {
-        "type": "scatter",
-        "mode": "markers",
-        "name": name,
-        "x": [((trip.opened_at if entry else trip.closed_at) or 0) // NS_PER_MS for trip in trips],
-        "y": [float((trip.entry_price if entry else trip.exit_price) or 0) for trip in trips],
-        "yaxis": "y3",
-        "marker": {"color": colour, "symbol": symbol, "size": 10, "line": {"width": 1 if entry else 2}},
-        "text": [_hover(trade, end) for trade in trades],
-        "customdata": [trade.number for trade in trades],
-        "hovertemplate": "%{text}<extra></extra>",
-        "showlegend": bool(trades),
-    }
+    x = [((trip.opened_at if entry else trip.closed_at) or 0) // NS_PER_MS for trip in trips]
+    y = [float((trip.entry_price if entry else trip.exit_price) or 0) for trip in trips]
+    trace = scatter("markers", name, x, y, yaxis="y3", customdata=[t.number for t in trades], showlegend=bool(trades))
+    return trace | _marker(colour, symbol, 1 if entry else 2, (_hover(trade, end) for trade in trades))
 
 
 def _hover(trade: Listed, end: Literal["entry", "exit"]) -> str:
@@ -259,12 +227,7 @@ def _hover(trade: Listed, end: Literal["entry", "exit"]) -> str:
 
 
 def _wrapped(text: str) -> list[str]:
-    lines, words = [""], text.split()
-    for word in words:
-        if len(lines[-1]) + len(word) >= HOVER_CHARS:
-            lines.append("")
-        lines[-1] = f"{lines[-1]} {word[:HOVER_CHARS]}".strip()
-    return [*lines[:4], "…"] if len(lines) > 5 else lines  # noqa: PLR2004 - what a phone can show
+    return textwrap.wrap(one_line(text), HOVER_CHARS, max_lines=5, placeholder=" …")  # what a phone can show
 
 
 def _layout(results: Results) -> dict[str, Any]:
@@ -272,11 +235,10 @@ def _layout(results: Results) -> dict[str, Any]:
     edge = int(times[-1] - times[0]) // 100  # room for the markers at both ends
     idle = {"type": "rect", "yref": "paper", "y0": 0, "y1": 1, "fillcolor": "hold", "opacity": 0.15, "layer": "below"}
     idle |= {"x0": int(results.curve.times[-1]) // NS_PER_MS, "x1": int(times[-1]) // NS_PER_MS, "line": {"width": 0}}
-    axis = {"automargin": True, "zeroline": False, "fixedrange": True, "showspikes": False}
+    axis = _AXIS | {"showspikes": False}
     return {
-        "margin": {"l": 8, "r": 8, "t": 8, "b": 8},
+        **_FRAME,
         "hovermode": "closest",
-        "legend": {"orientation": "h", "x": 0, "y": 1.02, "yanchor": "bottom"},
         "shapes": [idle] if results.curve.is_stopped else [],
         "xaxis": {
             "type": "date",

@@ -14,9 +14,10 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.measures.curves import drawdowns
+from quorum.reports.pages.figures import numbered_trades
 from quorum.reports.pages.page import write_report
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
-from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, fill_rows, round_trip_rows, write_csv
+from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, write_csv
 from quorum.schemas.codec import encode
 from quorum.storage.rundir import TRIPS, RunDir
 
@@ -29,8 +30,8 @@ def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True) -> S
     """
     with localcontext(CONTEXT):
         results = read_results(RunDir(run_dir, is_trusted=True), facts)
-        write_csv(run_dir / "trades.csv", FILLS, fill_rows(results))
-        write_csv(run_dir / TRIPS, ROUND_TRIPS, round_trip_rows(results))
+        write_csv(run_dir / "trades.csv", fill_columns(results.reasons), results.fills)
+        write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(results))
         pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")
         write_summary(results.summary, run_dir)
         if report:

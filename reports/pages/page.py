@@ -6,7 +6,6 @@ element, and the page's content security policy allows only the page's own two s
 
 from __future__ import annotations
 
-import os
 import sys
 from base64 import b64encode
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,7 +17,7 @@ from pkgutil import get_data
 from typing import Any, NamedTuple
 
 import msgspec
-from jinja2 import BytecodeCache, Environment, PackageLoader, StrictUndefined
+from jinja2 import Environment, FileSystemBytecodeCache, PackageLoader, StrictUndefined
 from jinja2.bccache import Bucket
 from markupsafe import Markup
 
@@ -30,7 +29,7 @@ from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.reports.measures.trades import RoundTrip
-from quorum.reports.pages.attribution.tables import TITLES, attribute
+from quorum.reports.pages.attribution import TITLES, attribute
 from quorum.reports.pages.figures import Listed, figure, numbered_trades, reliability_figure
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
@@ -38,7 +37,7 @@ from quorum.reports.pages.rollout import rollout_section
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart
+from quorum.schemas.events.verdicts import InstructionPart, PricePart
 from quorum.storage.log import JOURNAL
 
 TEMPLATES = Path(__file__).parent / "templates"
@@ -109,7 +108,10 @@ def templates() -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {filter_: getattr(formats, filter_) for filter_ in _FILTERS}
-    environment.tests |= {test: _is_part(part) for test, part in _PARTS.items()}
+    environment.tests |= {
+        "instruction": lambda x: type(x) is InstructionPart,
+        "price_part": lambda x: type(x) is PricePart,
+    }
     return environment
 
 
@@ -120,22 +122,13 @@ def without_section(page: bytes, name: str) -> bytes:
 
 
 _FILTERS = ("number", "signed", "percent", "price", "span", "days", "moment", "day", "measured")
-_PARTS: dict[str, type[msgspec.Struct]] = {
-    "instruction": InstructionPart,
-    "price_part": PricePart,
-    "text_part": TextPart,
-}
-
-
-def _is_part(part: type[msgspec.Struct]) -> Any:  # noqa: ANN401 - jinja's own type of a test
-    return lambda value: isinstance(value, part)
 
 
 def _asset(name: str) -> str:
     return (TEMPLATES / name).read_text(encoding="utf-8")
 
 
-class CompiledTemplates(BytecodeCache):
+class CompiledTemplates(FileSystemBytecodeCache):
     """Caches compiled templates as Python caches modules: next to their sources, if that folder is writable.
 
     Compiling them takes longer than everything else in a small report. They are compiled again if they change, or if
@@ -143,10 +136,7 @@ class CompiledTemplates(BytecodeCache):
     """
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
-
-    def _path(self, bucket: Bucket) -> Path:
-        return self.folder / f"{bucket.key}.{sys.implementation.cache_tag}.jinja"
+        super().__init__(str(folder), f"%s.{sys.implementation.cache_tag}.jinja")
 
     def get_source_checksum(self, source: str) -> str:
         """Return the digest of everything that a compiled template is made from."""
@@ -154,18 +144,15 @@ class CompiledTemplates(BytecodeCache):
 
     def load_bytecode(self, bucket: Bucket) -> None:
         """Read a compiled template. The bucket stays empty if there is none for this exact source."""
-        with suppress(OSError, EOFError, UnpicklingError), self._path(bucket).open("rb") as file:
-            bucket.load_bytecode(file)
+        with suppress(OSError, EOFError, UnpicklingError):
+            super().load_bytecode(bucket)
 
     def dump_bytecode(self, bucket: Bucket) -> None:
         """Write a compiled template atomically."""
-        if sys.dont_write_bytecode:
-            return
-        part = self._path(bucket).with_suffix(f".{os.getpid()}")
-        with suppress(OSError):
-            self.folder.mkdir(exist_ok=True)
-            part.write_bytes(bucket.bytecode_to_string())
-            part.replace(self._path(bucket))
+        if not sys.dont_write_bytecode:
+            with suppress(OSError):
+                Path(self.directory).mkdir(exist_ok=True)
+                super().dump_bytecode(bucket)
 
 
 def script_json(value: object) -> Markup:

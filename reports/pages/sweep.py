@@ -1,25 +1,25 @@
-"""Writes the results of a sweep: `sweep.csv`, with one row per setting, and `sweep.html`, with charts of the same.
+"""The outcomes of a sweep or an experiment as a table, and those of a sweep as a chart.
 
 One varied parameter is drawn as lines and two as a heat map. More are drawn as one heat map per combination of the
-others or, if those are too many, as one panel per parameter. The page works offline and needs no WebGL.
+others or, if those are too many, as one panel per parameter. No chart needs WebGL.
 """
 
 from __future__ import annotations
 
-import csv
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import product
-from pathlib import Path
 from statistics import median
-from typing import Any, NamedTuple
+from typing import Any
+
+import pyarrow as pa
 
 from quorum.reports.measures.metrics import CURVE_METRICS
-from quorum.reports.measures.outcome import HOW_RANKED, Outcome, ranked, sweep_caveats
-from quorum.reports.pages.page import write_page
-from quorum.schemas.book.book import Book
+from quorum.reports.measures.outcome import Outcome
+from quorum.reports.pages.figures import Trace, scatter
+from quorum.reports.pages.tables import AMOUNT, COUNT, TEXT, Columns
 from quorum.schemas.book.parse import Scalar
 
-FIGURES = ("orders", "fills", "breakers", "fees", "end_equity")
 MAX_ROWS = 500
 """Maximum number of rows in the page's table; sweep.csv has all of them."""
 MAX_PANELS = 12
@@ -31,52 +31,32 @@ PANEL_PX = 320
 STOPPED = "\N{MULTIPLICATION SIGN}"
 """Marks a run that stopped trading early, or never traded."""
 
-Trace = dict[str, Any]
 Layout = dict[str, Any]
 
 
-class Conclusion(NamedTuple):
-    """Whether the best row is more than luck, in words."""
-
-    sentence: str
-    caveats: Sequence[str] = ()
-    figures: Sequence[tuple[str, str, str]] = ()
-    """Name, value and meaning."""
-    limits: str = ""
+def _of_outcome(name: str, outcome: Outcome) -> object:
+    return None if outcome.failure else outcome.metrics.get(name, getattr(outcome, name, None))
 
 
-def write_table(outcomes: Sequence[Outcome], path: Path) -> None:
-    """Write one row per setting: its values, figures and measures. A measure without a value is empty."""
-    places = list(outcomes[0].setting) if outcomes else []
-    measures = [metric.name for metric in CURVE_METRICS]
-    with path.open("w", encoding="utf-8", newline="") as file:
-        table = csv.writer(file, lineterminator="\n")
-        table.writerow([*places, *FIGURES, *measures, "stopped_at", "stopped_why", "failure"])
-        for outcome in outcomes:
-            figures = [getattr(outcome, name) for name in FIGURES]
-            stopped = [outcome.stopped.at, outcome.stopped.why] if outcome.stopped else ["", ""]
-            measured = map(outcome.metrics.get, measures)
-            table.writerow([*outcome.setting.values(), *figures, *measured, *stopped, outcome.failure])
-
-
-def write_sweep_page(book: Book, outcomes: Sequence[Outcome], conclusion: Conclusion, path: Path) -> None:
-    """Write the page with the settings and their results. Failed settings are counted and left out."""
-    done = ranked(outcomes)
-    context = {
-        "book": book.name,
-        "currency": book.currency,
-        "settings": len(outcomes),
-        "failed": len(outcomes) - len(done),
-        "places": list(done[0].setting) if done else [],
-        "rows": done[:MAX_ROWS],
-        "largest": max((abs(_return(outcome)) for outcome in done[:MAX_ROWS]), default=0) or 1,
-        "stopped": sum(not outcome.traded_to_the_end for outcome in done),
-        "sweep_caveats": [*conclusion.caveats, *sweep_caveats(outcomes)],
-        "conclusion": conclusion,
-        "how_ranked": HOW_RANKED,
-        "mark": STOPPED,
+def outcome_columns(outcomes: Sequence[Outcome], **more: pa.DataType) -> Columns[Outcome]:
+    """Return the settings, figures and measures of outcomes, and `more` of their fields. A failure has no figures."""
+    figures = dict.fromkeys(("orders", "fills", "breakers"), COUNT) | dict.fromkeys(("fees", "end_equity"), AMOUNT)
+    figures |= {metric.name: AMOUNT for metric in CURVE_METRICS} | more
+    return {
+        **{place: _setting_column(place, outcomes) for place in _places(outcomes)},
+        **{name: (kind, partial(_of_outcome, name)) for name, kind in figures.items()},
+        "stopped_at": (TEXT, lambda x: x.stopped and x.stopped.at),
+        "stopped_why": (TEXT, lambda x: x.stopped and x.stopped.why),
+        "failure": (TEXT, lambda x: x.failure or None),
     }
-    write_page("sweep", path, figure([outcome for outcome in outcomes if not outcome.failure]), context)
+
+
+def _setting_column(place: str, outcomes: Sequence[Outcome]) -> tuple[pa.DataType, Callable[[Outcome], Scalar]]:
+    """Return the column of a setting, as texts if its values have no common type."""
+    try:
+        return pa.array([outcome.setting[place] for outcome in outcomes]).type, lambda x: x.setting[place]
+    except (pa.ArrowException, OverflowError):
+        return TEXT, lambda x: str(x.setting[place])
 
 
 def figure(outcomes: Sequence[Outcome]) -> dict[str, Any]:
@@ -113,21 +93,11 @@ def _return(outcome: Outcome) -> float:
 def _lines(outcomes: Sequence[Outcome]) -> dict[str, Any]:
     """Draw return and drawdown over the only parameter that varies."""
     place = "".join(_places(outcomes))
-    symbols = ["circle" if outcome.traded_to_the_end else "x" for outcome in outcomes]
+    x = [outcome.setting[place] for outcome in outcomes]
+    marker = {"symbol": ["circle" if outcome.traded_to_the_end else "x" for outcome in outcomes], "size": 9}
     traces = [
-        {
-            "type": "scatter",
-            "mode": "lines+markers",
-            "name": name,
-            "x": [outcome.setting[place] for outcome in outcomes],
-            "y": [outcome.metrics.get(measure) for outcome in outcomes],
-            "line": {"color": colour},
-            "marker": {"symbol": symbols, "size": 9},
-        }
-        for name, measure, colour in (
-            ("return %", "total_return_pct", "book"),
-            ("max drawdown %", "max_drawdown_pct", "loss"),
-        )
+        scatter("lines+markers", name, x, [one.metrics.get(key) for one in outcomes], line={"color": c}, marker=marker)
+        for name, key, c in (("return %", "total_return_pct", "book"), ("max drawdown %", "max_drawdown_pct", "loss"))
     ]
     return {"traces": traces, "layout": {"xaxis": {"title": {"text": place}}, "yaxis": {"title": {"text": "%"}}}}
 
@@ -163,9 +133,8 @@ def _bands(outcomes: Sequence[Outcome], values: dict[str, list[Scalar]]) -> dict
     for n, (place, at) in enumerate(values.items()):
         returns = [[_return(o) for o in outcomes if o.setting[place] == value] for value in at]
         for name, reduce, line in (("lowest", min, "dot"), ("highest", max, "dot"), ("median", median, "solid")):
-            trace = {"type": "scatter", "mode": "lines+markers", "name": name, "showlegend": n == 0}
-            trace |= {"x": list(map(str, at)), "y": [reduce(one) for one in returns]}
-            trace |= {"line": {"color": "book" if name == "median" else "hold", "dash": line}}
+            trace = scatter("lines+markers", name, list(map(str, at)), list(map(reduce, returns)), showlegend=n == 0)
+            trace["line"] = {"color": "book" if name == "median" else "hold", "dash": line}
             traces.append(trace | {"xaxis": f"x{n + 1}", "yaxis": f"y{n + 1}"})
         layout["annotations"].append(_title(place, n))
     return {"traces": traces, "layout": layout}

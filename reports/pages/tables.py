@@ -1,110 +1,74 @@
-"""A run's fills and round trips as rows, for its CSV files and for the tables of the Python API."""
+"""Tables, defined by their columns, as CSV files and as Arrow; and the columns of fills and round trips."""
 
 from __future__ import annotations
 
 import csv
-from collections.abc import Iterable, Iterator
-from decimal import Decimal
+from collections.abc import Callable, Collection, Iterable, Mapping
+from decimal import Decimal, localcontext
+from operator import attrgetter
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import pyarrow as pa
 
-from quorum.agents.common.money import plain
+from quorum.agents.common.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
-from quorum.reports.measures.trades import iso
-from quorum.reports.pages.figures import numbered_trades
-from quorum.reports.pages.results import Results
+from quorum.reports.explain.evidence import Reasons
+from quorum.reports.measures.trades import Fill, iso
+from quorum.reports.pages.figures import Listed
 from quorum.schemas.base import NS_PER_S
 
-Row = tuple[Any, ...]
-"""Times are ns, amounts are Decimal, and a missing value is None."""
+T = TypeVar("T")
+Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
+"""The type of each column, and how to get its value from an item: a time in ns, a number, a text, or None."""
 TIME, TEXT, AMOUNT, COUNT = pa.timestamp("ns", tz="UTC"), pa.string(), pa.float64(), pa.int64()
-FILLS = pa.schema(
-    {
-        "timestamp": TIME,
-        "instrument": TEXT,
-        "action": TEXT,
-        "quantity": AMOUNT,
-        "price": AMOUNT,
-        "fee": AMOUNT,
-        "pnl": AMOUNT,
-        "equity": AMOUNT,
-        "reasoning": TEXT,
-        "verdict_ids": TEXT,
-        "order_id": TEXT,
+ROUND_TRIPS: Columns[Listed] = {
+    "number": (COUNT, lambda x: x.number),
+    "instrument": (TEXT, lambda x: x.trip.instrument),
+    "side": (TEXT, lambda x: x.trip.side),
+    "opened_at": (TIME, lambda x: x.trip.opened_at),
+    "closed_at": (TIME, lambda x: x.trip.closed_at),
+    "holding_s": (AMOUNT, lambda x: x.trip.closed_at and Decimal(x.trip.closed_at - x.trip.opened_at) / NS_PER_S),
+    "quantity": (AMOUNT, lambda x: x.trip.quantity),
+    "entry_price": (AMOUNT, lambda x: _rounded(x.trip.entry_price)),
+    "exit_price": (AMOUNT, lambda x: _rounded(x.trip.exit_price)),
+    "gross_pnl": (AMOUNT, lambda x: x.trip.gross),
+    "fees": (AMOUNT, lambda x: _rounded(x.trip.fees)),
+    "net_pnl": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.net)),
+    "return_pct": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.return_pct)),
+    "entry_reason": (TEXT, lambda x: inert(x.why_entered)),
+    "exit_reason": (TEXT, lambda x: inert(x.why_exited)),
+    "entry_order_ids": (TEXT, lambda x: " ".join(x.trip.entries.orders)),
+    "exit_order_ids": (TEXT, lambda x: " ".join(x.trip.exits.orders)),
+}
+"""An open round trip has no net result, so it is no win or loss."""
+
+
+def fill_columns(reasons: Reasons) -> Columns[Fill]:
+    """Return the columns of a run's fills. `pnl` is the realized result before the fee."""
+    return {
+        "timestamp": (TIME, lambda x: x.event.occurred_at),
+        "instrument": (TEXT, lambda x: x.position.instrument),
+        "action": (TEXT, lambda x: x.event.side.upper()),
+        "quantity": (AMOUNT, lambda x: x.event.quantity),
+        "price": (AMOUNT, lambda x: x.event.price),
+        "fee": (AMOUNT, lambda x: x.position.fee),
+        "pnl": (AMOUNT, lambda x: x.position.realised_pnl),
+        "equity": (AMOUNT, lambda x: x.equity),
+        "reasoning": (TEXT, lambda x: reasons.why_and_who(x.event.order)),
+        "verdict_ids": (TEXT, lambda x: " ".join(v.verdict for v in reasons.votes(x.event.order) if v.verdict)),
+        "order_id": (TEXT, lambda x: x.event.order),
     }
-)
-ROUND_TRIPS = pa.schema(
-    {
-        "number": COUNT,
-        "instrument": TEXT,
-        "side": TEXT,
-        "opened_at": TIME,
-        "closed_at": TIME,
-        "holding_s": AMOUNT,
-        "quantity": AMOUNT,
-        "entry_price": AMOUNT,
-        "exit_price": AMOUNT,
-        "gross_pnl": AMOUNT,
-        "fees": AMOUNT,
-        "net_pnl": AMOUNT,
-        "return_pct": AMOUNT,
-        "entry_reason": TEXT,
-        "exit_reason": TEXT,
-        "entry_order_ids": TEXT,
-        "exit_order_ids": TEXT,
-    }
-)
 
 
-def fill_rows(results: Results) -> Iterator[Row]:
-    """Yield a row of `FILLS` for each fill. `pnl` is its realized result before the fee."""
-    for event, position, equity in results.fills:
-        reasoning, verdict_ids = results.reasons.explain_order(event.order)
-        yield (
-            event.occurred_at,
-            position.instrument,
-            event.side.upper(),
-            event.quantity,
-            event.price,
-            position.fee,
-            position.realised_pnl,
-            equity,
-            reasoning,
-            " ".join(verdict_ids),
-            event.order,
-        )
+def attributes(**types: pa.DataType) -> Columns[Any]:
+    """Return columns that are the attributes of the same names."""
+    return {name: (kind, attrgetter(name)) for name, kind in types.items()}
 
 
-def round_trip_rows(results: Results) -> Iterator[Row]:
-    """Yield a row of `ROUND_TRIPS` for each round trip. An open one has no net result, so it is no win or loss."""
-    for number, trip, why_entered, why_exited in numbered_trades(results):
-        is_closed = trip.closed_at is not None
-        yield (
-            number,
-            trip.instrument,
-            trip.side,
-            trip.opened_at,
-            trip.closed_at,
-            None if trip.closed_at is None else Decimal(trip.closed_at - trip.opened_at) / NS_PER_S,
-            trip.quantity,
-            _rounded(trip.entry_price),
-            None if trip.exit_price is None else _rounded(trip.exit_price),
-            trip.gross,
-            _rounded(trip.fees),
-            _rounded(trip.net) if is_closed else None,
-            _rounded(trip.net / trip.entry_notional * 100) if is_closed and trip.entry_notional else None,
-            inert(why_entered),
-            inert(why_exited),
-            " ".join(trip.entries.orders),
-            " ".join(trip.exits.orders),
-        )
-
-
-def _rounded(quotient: Decimal) -> Decimal:
+def _rounded(quotient: Decimal | None) -> Decimal | None:
     """Round to the 15 significant digits that a spreadsheet keeps."""
-    return Decimal(f"{quotient:.15g}")
+    return quotient and Decimal(f"{quotient:.15g}")
 
 
 def inert(text: str) -> str:
@@ -113,17 +77,20 @@ def inert(text: str) -> str:
     return f"'{line}" if line.startswith(("=", "+", "-", "@")) else line
 
 
-def write_csv(path: Path, schema: pa.Schema, rows: Iterable[Row]) -> None:
-    """Write rows with ISO times and plain decimals. A missing value is an empty cell."""
-    formats: list[Any] = [{TIME: iso, AMOUNT: plain}.get(kind, str) for kind in schema.types]
+def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
+    """Write a row per item, with ISO times and plain decimals. A missing value is an empty cell."""
+
+    def cell(kind: pa.DataType, value: Any) -> object:  # noqa: ANN401 - of its column's type
+        return plain(value) if isinstance(value, Decimal) else iso(value) if kind is TIME and value else value
+
     with path.open("w", encoding="utf-8", newline="") as file:
         writer = csv.writer(file, lineterminator="\n")
-        writer.writerow(schema.names)
-        for row in rows:
-            writer.writerow("" if value is None else form(value) for form, value in zip(formats, row, strict=True))
+        writer.writerow(columns)
+        writer.writerows([cell(kind, get(item)) for kind, get in columns.values()] for item in items)
 
 
-def arrow_table(schema: pa.Schema, rows: Iterable[Row]) -> pa.Table:
-    """Return rows as an Arrow table, with amounts as float64."""
-    floats = ([float(value) if isinstance(value, Decimal) else value for value in row] for row in rows)
-    return pa.table(list(zip(*floats, strict=True)) or [()] * len(schema), schema=schema)
+def arrow_table(columns: Columns[T], items: Collection[T]) -> pa.Table:
+    """Return a row per item, with amounts as float64."""
+    with localcontext(CONTEXT):  # the caller may have changed the precision of decimals
+        floats = ([float(x) if isinstance(x, Decimal) else x for x in map(get, items)] for _, get in columns.values())
+        return pa.table(list(floats), schema=pa.schema({name: kind for name, (kind, _) in columns.items()}))

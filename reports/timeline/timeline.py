@@ -11,7 +11,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from operator import attrgetter, itemgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -19,7 +19,7 @@ from quorum.agents.frame import Frame, Ints
 from quorum.reports.state import BookState
 from quorum.reports.timeline.market import Market
 from quorum.reports.timeline.valuation import Valuation, decoded_book
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, E, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked, Command
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -32,7 +32,6 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictR
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 
-E = TypeVar("E", bound=Event)
 CHECKPOINT_EVENTS = 256
 """Number of events between checkpoints, and so the most that `state_at` applies."""
 RECENT_HEADS = 16

@@ -21,11 +21,9 @@ from quorum.agents.frame import Floats
 from quorum.replay.difference.changes import one_of
 from quorum.reports.cents import in_cents
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.earnings import MIN_DAYS, RULE, Coalition, Line, Step, VoterEarnings
+from quorum.reports.pages.earnings import MIN_DAYS, RULE, Coalition, Row, Step, VoterEarnings
 from quorum.research.bootstrap import sum_interval
-from quorum.research.earnings.coalitions import Played
-from quorum.research.earnings.orders import changed_orders
-from quorum.research.earnings.replays import NOBODY, Silent, replay_coalitions
+from quorum.research.earnings.coalitions import NOBODY, Played, Silent, changed_orders, replay_coalitions
 from quorum.research.luck.choice import hindsight_caveats
 from quorum.research.luck.verdict import MIN_TRADES
 from quorum.schemas.book.book import Book
@@ -51,16 +49,16 @@ def earnings_of(
             f"{run.folder}: has {len(voters)} voters, and each doubles the replays; use at most {MAX_VOTERS}"
         )
     played = replay_coalitions(run, _subsets(voters), archive, workers, advance)
-    lines = _Lines(book, played)
-    models = lines.of_models()
+    rows = _Rows(book, played)
+    models = rows.of_models()
     return VoterEarnings(
         log_sha256=run.summary.log_sha256,
         currency=book.currency,
         days=len(played[NOBODY].profit_until),
         screen=book.analysts.screen,
         unanswered=dict(Counter(model for model, _ in played[NOBODY].unanswered.elements())),
-        lines=[*models, lines.of_rule()],
-        total=lines.of_book(),
+        rows=[*models, rows.of_rule()],
+        total=rows.of_book(),
         coalitions=[
             Coalition(tuple(name for name in voters if name not in silent), each.profit, each.stopped_early)
             for silent, each in played.items()
@@ -69,14 +67,14 @@ def earnings_of(
     )
 
 
-def _few_trades(run: Finished, lines: Sequence[Line]) -> Iterator[str]:
+def _few_trades(run: Finished, rows: Sequence[Row]) -> Iterator[str]:
     """Yield a warning if the run, or else a voter's share, rests on few trades. A trade takes at least two orders."""
     if (trades := int(run.summary.metrics.get("trades") or 0)) < MIN_TRADES:
         yield f"The run closed only {trades} of the {MIN_TRADES} trades that it takes to tell any share from luck."
         return
-    for line in lines:
-        if line.share and all(step.added + step.removed < 2 * MIN_TRADES for step in line.steps):
-            yield f"{line.name} added or removed fewer than {MIN_TRADES} trades, so its share may be luck."
+    for row in rows:
+        if row.share and all(step.added + step.removed < 2 * MIN_TRADES for step in row.steps):
+            yield f"{row.name} added or removed fewer than {MIN_TRADES} trades, so its share may be luck."
 
 
 def step_of(run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance) -> Step:
@@ -109,8 +107,8 @@ def _step(played: Mapping[Silent, Played], voters: Sequence[str], name: str, sil
     )
 
 
-class _Lines:
-    """Builds the lines of the voter earnings."""
+class _Rows:
+    """Builds the rows of the voter earnings."""
 
     def __init__(self, book: Book, played: Mapping[Silent, Played]) -> None:
         self._book, self._played, self._voters = book, played, book.analysts.models
@@ -125,7 +123,7 @@ class _Lines:
         for (model, day), cost in bills.items():
             self._daily_bills[model][np.searchsorted(days[:-1], day)] += float(cost)
 
-    def of_models(self) -> list[Line]:
+    def of_models(self) -> list[Row]:
         played, voters, screen = self._played, self._voters, self._book.analysts.screen
         steps = {
             name: [_step(played, voters, name, silent, self._listed) for silent in played if name not in silent]
@@ -133,20 +131,20 @@ class _Lines:
         }
         exact = (sum((Fraction(step.gain) / step.one_in for step in steps[name]), Fraction()) for name in voters)
         shares = in_cents(exact, subtract(played[NOBODY].profit, played[self._everyone].profit))
-        lines = [
-            self._line(name, "voter", share, self._daily_share(name, steps[name]), steps[name])
+        rows = [
+            self._row(name, "voter", share, self._daily_share(name, steps[name]), steps[name])
             for name, share in zip(voters, shares, strict=True)
         ]
         if screen and screen not in voters:
-            lines.append(self._line(screen, "screen", quantize(ZERO, CENT), np.zeros_like(self._daily[NOBODY]), []))
-        return lines
+            rows.append(self._row(screen, "screen", quantize(ZERO, CENT), np.zeros_like(self._daily[NOBODY]), []))
+        return rows
 
-    def of_rule(self) -> Line:
+    def of_rule(self) -> Row:
         step = _step(self._played, self._voters, RULE, self._everyone, self._listed)
-        return self._line(RULE, "rule", step.gain, self._daily[self._everyone], [step] if step.added else [])
+        return self._row(RULE, "rule", step.gain, self._daily[self._everyone], [step] if step.added else [])
 
-    def of_book(self) -> Line:
-        return self._line("the book", "total", self._played[NOBODY].profit, self._daily[NOBODY], [])
+    def of_book(self) -> Row:
+        return self._row("the book", "total", self._played[NOBODY].profit, self._daily[NOBODY], [])
 
     def _daily_share(self, name: str, steps: Sequence[Step]) -> Floats:
         share = np.zeros_like(self._daily[NOBODY])
@@ -155,18 +153,18 @@ class _Lines:
             share += (self._daily[silent] - self._daily[silent | {name}]) / step.one_in
         return share
 
-    def _line(
+    def _row(
         self,
         name: str,
         kind: Literal["voter", "screen", "rule", "total"],
         share: Decimal,
         daily: Floats,
         steps: list[Step],
-    ) -> Line:
+    ) -> Row:
         billed = [model for model in self._bills if kind == "total" or model == name]
         bill, in_dollars = quantize(total(self._bills[model] for model in billed), CENT), self._book.currency in DOLLARS
         low, high = sum_interval(daily - sum(self._daily_bills[model] for model in billed if in_dollars))
-        return Line(
+        return Row(
             name=name,
             kind=kind,
             share=share,

@@ -22,7 +22,7 @@ from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
 
 
-class Line(msgspec.Struct):
+class Traded(msgspec.Struct):
     """All bookings of one order, or those of one instrument and kind that had no order."""
 
     order: str
@@ -47,8 +47,8 @@ class Changed(msgspec.Struct, frozen=True):
     instrument: str
     what: str
     amount: Decimal
-    before: Line | None = None
-    after: Line | None = None
+    before: Traded | None = None
+    after: Traded | None = None
 
 
 class Account:
@@ -57,7 +57,7 @@ class Account:
     def __init__(self) -> None:
         """Start empty."""
         self.orders: dict[str, OrderRequested] = {}
-        self.lines: dict[str, Line] = {}
+        self.traded: dict[str, Traded] = {}
         self.positions: dict[str, PositionChanged] = {}
         self.refused: set[str] = set()
         """Ids of the commands that had no effect."""
@@ -85,27 +85,27 @@ class Account:
         """Record a journal entry if the desk has booked it."""
         if not isinstance(entry, Booking) or not any(isinstance(each, PositionChanged) for each in emitted):
             return
-        line = self._line(entry)
+        traded = self._traded(entry)
         if isinstance(entry, FundingPaid):
-            line.cost += entry.amount
+            traded.cost += entry.amount
             return
         quantity, multiplier = entry.quantity, desk.book.instruments[desk.view.index_of[entry.key]].multiplier
         if isinstance(entry, OrderFilled):
             quantity = quantity if entry.side == "buy" else -quantity
-            line.cost += entry.fee
-        line.quantity += quantity
-        line.notional += quantity * entry.price * multiplier
-        line.price = float(line.notional / line.quantity / multiplier) if line.quantity else None
+            traded.cost += entry.fee
+        traded.quantity += quantity
+        traded.notional += quantity * entry.price * multiplier
+        traded.price = float(traded.notional / traded.quantity / multiplier) if traded.quantity else None
 
-    def _line(self, entry: Booking) -> Line:
+    def _traded(self, entry: Booking) -> Traded:
         if not isinstance(entry, OrderFilled):
             what = "funding" if isinstance(entry, FundingPaid) else f"{entry.reason} in coins"
         elif order := self.orders.get(entry.order):
-            line = Line(order.id, entry.occurred_at, entry.key, f"{order.side} {order.purpose}")
-            return self.lines.setdefault(order.id, line)
+            traded = Traded(order.id, entry.occurred_at, entry.key, f"{order.side} {order.purpose}")
+            return self.traded.setdefault(order.id, traded)
         else:
             what = f"{entry.side} {forced_by(entry.order) or 'outside the book'}"
-        return self.lines.setdefault(f"{entry.key} {what}", Line("", entry.occurred_at, entry.key, what))
+        return self.traded.setdefault(f"{entry.key} {what}", Traded("", entry.occurred_at, entry.key, what))
 
     def mark(self, desk: Desk) -> None:
         """Record a desk's last prices and its profit."""
@@ -121,13 +121,13 @@ class Account:
 def changes(before: Account, after: Account, units: Mapping[str, Decimal], within_ns: int, end: int) -> list[Changed]:
     """Return the orders and payments whose worth differs between two replays, in order of time."""
 
-    def worth(line: Line | None) -> Decimal:
-        return line.quantity * units[line.instrument] - line.notional - line.cost if line else ZERO
+    def worth(traded: Traded | None) -> Decimal:
+        return traded.quantity * units[traded.instrument] - traded.notional - traded.cost if traded else ZERO
 
     found = [
-        Changed(line.at, line.instrument, line.what, plain(worth(new) - worth(old)), old, new)
+        Changed(traded.at, traded.instrument, traded.what, plain(worth(new) - worth(old)), old, new)
         for old, new in _pairs(before, after, within_ns)
-        if (line := new or old)
+        if (traded := new or old)
     ]
     for name, unit in units.items():
         amount = plain(after.revalued(name, unit) - before.revalued(name, unit))
@@ -135,14 +135,14 @@ def changes(before: Account, after: Account, units: Mapping[str, Decimal], withi
     return sorted((each for each in found if each.amount), key=lambda each: each.at)
 
 
-def _pairs(before: Account, after: Account, within_ns: int) -> Iterator[tuple[Line | None, Line | None]]:
-    left = dict(before.lines)
+def _pairs(before: Account, after: Account, within_ns: int) -> Iterator[tuple[Traded | None, Traded | None]]:
+    left = dict(before.traded)
     others = Counterparts((order for order in before.orders.values() if order.id in left), within_ns)
-    for name, line in sorted(after.lines.items(), key=lambda item: item[0] not in left):  # equal ids first
-        if not line.order:
-            yield left.pop(name, None), line
+    for name, traded in sorted(after.traded.items(), key=lambda item: item[0] not in left):  # equal ids first
+        if not traded.order:
+            yield left.pop(name, None), traded
         else:
             twin = others.take(after.orders[name])
-            yield left.pop(twin.id) if twin else None, line
-    for line in left.values():
-        yield line, None
+            yield left.pop(twin.id) if twin else None, traded
+    for traded in left.values():
+        yield traded, None

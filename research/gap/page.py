@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from quorum.formats import number, price, signed
 from quorum.reports.pages.page import write_page
-from quorum.research.gap.account import Changed, Line
+from quorum.research.gap.account import Changed, Traded
 from quorum.research.gap.chain import Gap
 
 MAX_ORDERS = 200
@@ -70,12 +70,12 @@ def remarks(gap: Gap) -> Iterator[str]:
     yield from gap.caveats
 
 
-def traded(line: Line | None) -> str:
+def traded(side: Traded | None) -> str:
     """Describe one side of a changed order."""
-    if line is None:
+    if side is None:
         return "nothing"
-    paid = f"paid {price(line.cost)}"
-    return f"{price(abs(line.quantity))} at {price(line.price)}, {paid}" if line.quantity else paid
+    paid = f"paid {price(side.cost)}"
+    return f"{price(abs(side.quantity))} at {price(side.price)}, {paid}" if side.quantity else paid
 
 
 def write_gap(gap: Gap, path: Path) -> None:

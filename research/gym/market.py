@@ -10,7 +10,7 @@ import numpy as np
 
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
-from quorum.replay.sweep import Sources
+from quorum.replay.settings import Sources
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, BookError

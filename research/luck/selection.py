@@ -11,7 +11,7 @@ from typing import Literal
 import numpy as np
 
 from quorum.agents.frame import Floats
-from quorum.research.bootstrap import SAMPLES, stationary_indices
+from quorum.research.bootstrap import SAMPLES, Resamples
 from quorum.research.luck.sharpe import NORMAL
 
 NOISE = 1e-12
@@ -68,8 +68,7 @@ def independent_trials(returns: Floats) -> float:
 @lru_cache(maxsize=1)
 def _resampling(rows: int) -> Floats:
     """Return the weights that turn a series into the deviations of its resampled means from its own."""
-    drawn = stationary_indices(rows) + rows * np.arange(SAMPLES)[:, None]
-    return (np.bincount(drawn.ravel(), minlength=drawn.size).reshape(drawn.shape) - 1) / rows
+    return (Resamples(rows).counts[1:] - 1) / rows
 
 
 @lru_cache(maxsize=1)

@@ -9,7 +9,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 import quorum
-from quorum.replay.sweep import Sources
+from quorum.replay.settings import Sources
 from quorum.schemas.book.book import Book
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.cassette import SUFFIX
@@ -33,10 +33,10 @@ def code_digest() -> str:
     return digest.hexdigest()
 
 
-def data_digest(sources: Sources, book: Book) -> str:
+def data_digest(sources: Sources, warm_from_ns: int | None, book: Book) -> str:
     """Return a digest of a time span and the files that a book reads in it or may warm up on. Raises ArchiveError."""
-    span = sources.start_ns, sources.end_ns, sources.warm_from_ns
-    first = sources.start_ns if sources.warm_from_ns is None else sources.warm_from_ns
+    span = sources.start_ns, sources.end_ns, warm_from_ns
+    first = sources.start_ns if warm_from_ns is None else warm_from_ns
     archive = open_archive(sources.archive, book, first, sources.end_ns)
     files = [(each.kind, each.sha256) for each in archive.inputs()]
     return sha256(repr((span, files, sorted(archive.refused.items()))).encode()).hexdigest()

@@ -14,10 +14,12 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.formats import day
-from quorum.reports.measures.metrics import CURVE_METRICS, Metric
+from quorum.reports.measures.metrics import METRICS, Metric
 from quorum.reports.measures.outcome import Outcome
+from quorum.reports.pages.figures import Trace, scatter
 from quorum.reports.pages.page import write_page
-from quorum.reports.pages.sweep import FIGURES, MAX_ROWS, Trace
+from quorum.reports.pages.sweep import MAX_ROWS, outcome_columns
+from quorum.reports.pages.tables import COUNT, TIME, arrow_table
 from quorum.research.luck.choice import write_choice
 from quorum.research.matrix.experiment import Findings
 from quorum.research.matrix.folds import Folds
@@ -26,7 +28,6 @@ from quorum.research.matrix.runner import Runner
 from quorum.research.matrix.scoring import DRAWDOWN, winner
 from quorum.research.matrix.summary import HOW_RANKED, Summary, as_written, choice_of
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.parse import Scalar
 
 RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
 MAX_PATHS_DRAWN = 30
@@ -50,8 +51,7 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
 
 def shown_metrics(summary: Summary) -> list[Metric]:
     """Return the metrics for a table, the one to rank by first."""
-    known = {metric.name: metric for metric in CURVE_METRICS}
-    return [known[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
+    return [METRICS[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
 
 
 def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:
@@ -68,33 +68,18 @@ def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:
 
 
 def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[Row]) -> pa.Table:
-    outcomes, settings = [runner.outcomes[row] for row in rows], [row.candidate.setting for row in rows]
-    columns: dict[str, Any] = {"row": range(len(rows))}
-    columns |= {name: _column([setting[name] for setting in settings]) for name in settings[0]}
+    outcomes = [replace(runner.outcomes[row], setting=row.candidate.setting) for row in rows]
+    table = arrow_table(outcome_columns(outcomes, trades=COUNT, warmed=pa.bool_()), outcomes)
+    columns: dict[str, Any] = {"row": range(len(rows))} | {name: table[name] for name in outcomes[0].setting}
     for name in ("start", "end"):
         times = [getattr(row.window, name) for row in rows]  # a datetime cannot hold the 1 ns after midnight
-        columns[name] = pa.array([at and at - at % 1_000 for at in times], pa.timestamp("ns", "UTC"))
+        columns[name] = pa.array([at and at - at % 1_000 for at in times], TIME)
     for name, splits in _roles(folds, found).items():
-        columns[name] = pa.array([splits.get((row.candidate, row.window), []) for row in rows], pa.list_(pa.int64()))
+        columns[name] = pa.array([splits.get((row.candidate, row.window), []) for row in rows], pa.list_(COUNT))
     columns |= {"seed": [row.seed for row in rows], "sample": [row.sample for row in rows]}
     for name in SEEDED:
         columns[name] = [getattr(book.venue, name) if book else None for book in map(runner.books.get, rows)]
-    for name in (*FIGURES, "trades"):
-        columns[name] = [None if outcome.failure else getattr(outcome, name) for outcome in outcomes]
-    for metric in CURVE_METRICS:
-        columns[metric.name] = pa.array([outcome.metrics.get(metric.name) for outcome in outcomes], pa.float64())
-    columns["warmed"] = pa.array([outcome.warmed for outcome in outcomes], pa.bool_())
-    for name in ("at", "why"):
-        columns[f"stopped_{name}"] = pa.array([getattr(one.stopped, name, None) for one in outcomes], pa.string())
-    return pa.table(columns | {"failure": pa.array([outcome.failure or None for outcome in outcomes], pa.string())})
-
-
-def _column(values: Sequence[Scalar]) -> pa.Array:
-    """Return the values of a parameter, as texts if they have no common type."""
-    try:
-        return pa.array(values)
-    except (pa.ArrowException, OverflowError):
-        return pa.array(map(str, values))
+    return pa.table(columns | {name: table[name] for name in table.column_names})
 
 
 def _returns(outcomes: Sequence[Outcome]) -> pa.Table:
@@ -125,11 +110,6 @@ def _traces(runner: Runner, folds: Folds, found: Findings) -> list[Trace]:
 def _line(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> Trace:
     days = [at for outcome in outcomes for at in outcome.days]
     growth = np.cumprod([1.0, *(1 + change for outcome in outcomes for change in outcome.returns)])
-    return {
-        "mode": "lines",
-        "name": name,
-        "legendgroup": name,
-        "x": [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))],
-        "y": np.round(100 * (growth - 1), 3).tolist(),
-        "line": {"color": colour, "dash": dash},
-    }
+    x = [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))]
+    y = np.round(100 * (growth - 1), 3).tolist()
+    return scatter("lines", name, x, y, legendgroup=name, line={"color": colour, "dash": dash})

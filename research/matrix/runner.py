@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 
 from quorum.replay.cassette.find import Span, asked_outside
 from quorum.replay.pool import DIED, Pool
-from quorum.replay.sweep import Sources, archive_settings
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import archive_settings
 from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.asking import Asker, asks
 from quorum.research.matrix.digests import cassette_history, code_digest, data_digest
@@ -84,16 +85,12 @@ class Runner:
         book = self.books[row] = drawn(self._book(candidate), row.seed, row.sample)
         cassette = self._asker.cassette if asked_outside(book) else None
         sources = Sources(
-            archive=self.plan.books[candidate.book].archive,
-            start_ns=start,
-            end_ns=end,
-            warm_from_ns=warm_from,
-            cassette=cassette,
+            archive=self.plan.books[candidate.book].archive, start_ns=start, end_ns=end, cassette=cassette
         )
-        data = sources, archive_settings(book)
+        data = sources, warm_from, archive_settings(book)
         if data not in self._digests:
-            self._digests[data] = data_digest(sources, book)
-        return Job(encode(book), sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s)
+            self._digests[data] = data_digest(sources, warm_from, book)
+        return Job(encode(book), sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
 
     def _without_replay(self, job: Job, book: Book, history: list[str]) -> Outcome | None:
         """Return the stored outcome, or ask the models and return a failure if answers are missing.
@@ -104,5 +101,5 @@ class Runner:
         stored = self._store.find(job.key, history[-1:] if sources.cassette and not asks(book) else history)
         if stored or not asks(book):
             return stored
-        missing = self._asker.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, sources.warm_from_ns))
+        missing = self._asker.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, job.warm_from_ns))
         return failure(missing) if missing else None

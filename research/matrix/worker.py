@@ -7,7 +7,8 @@ from hashlib import sha256
 from socket import gethostname
 from typing import NamedTuple
 
-from quorum.replay.sweep import SharedData, Sources, archive_settings
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import SharedData, archive_settings
 from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.digests import cassette_history, code_digest, data_digest
 from quorum.schemas.book.book import Book, decode_book
@@ -24,6 +25,7 @@ class Job(NamedTuple):
     code: str
     data: str
     timeout_s: int
+    warm_from_ns: int | None = None
     answers: str = ""
 
     @property
@@ -62,8 +64,8 @@ def _shared_data(job: Job, book: Book) -> SharedData:
     key = sources, job.data, job.answers, book.name, archive_settings(book)  # commands are read by the book's name
     if key not in _loaded:
         _loaded.clear()
-        shared = SharedData(sources, book)
-        if data_digest(sources, book) != job.data:
+        shared = SharedData(sources, book, job.warm_from_ns)
+        if data_digest(sources, job.warm_from_ns, book) != job.data:
             raise QuorumError(f"{sources.archive}: changed during the experiment, or differs on {gethostname()}")
         if job.answers not in cassette_history(sources.cassette):
             raise QuorumError(f"{sources.cassette}: changed during the experiment, or differs on {gethostname()}")

@@ -9,7 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.frame import Floats
-from quorum.research.bootstrap import stationary_indices
+from quorum.research.bootstrap import Resamples, interval_of
 from quorum.research.luck.sharpe import NORMAL
 from quorum.research.recall.arms import MIN_CASES, Arm, Day, Period, Plan, utc
 
@@ -118,21 +118,21 @@ def _draws(period: Period, votes: Mapping[str, int], seed: int) -> _Draws | None
     cases = [case for case in period.cases if all(each.id in votes for each in case.requests.values())]
     if len(cases) < MIN_CASES:
         return None
-    resampled = _Resampled(len(cases), seed)
+    resampled = Resamples(len(cases), seed=seed)
     change, decoy = np.array([(case.move.change, case.decoy.change) for case in cases]).T
     sides = {arm: np.array([votes[case.requests[arm].id] for case in cases], float) for arm in get_args(Arm)}
-    edge = {arm: resampled.mean(side * change) for arm, side in sides.items()}
+    edge = {arm: resampled.means(side * change) for arm, side in sides.items()}
     mask_loss = edge["recorded"] - edge["masked"]
     edges = Edges(
         questions=len(cases),
         arms={arm: _figure(means) for arm, means in edge.items()},
-        always_buy=_figure(resampled.mean(change)),
-        timing=_figure(resampled.covariance(sides["recorded"], change)),
+        always_buy=_figure(resampled.means(change)),
+        timing=_figure(resampled.covariances(sides["recorded"], change)),
         mask_loss=_figure(mask_loss),
         date_gain=_figure(edge["dated"] - edge["misdated"], THREE_LOOKS),
-        decoy=_figure(resampled.covariance(sides["misdated"], decoy), THREE_LOOKS),
+        decoy=_figure(resampled.covariances(sides["misdated"], decoy), THREE_LOOKS),
     )
-    return _Draws(edges, edge["masked"], mask_loss, resampled.mean(np.abs(change)))
+    return _Draws(edges, edge["masked"], mask_loss, resampled.means(np.abs(change)))
 
 
 def _closed_book(asked: Sequence[Day], votes: Mapping[str, int]) -> ClosedBook | None:
@@ -145,26 +145,11 @@ def _closed_book(asked: Sequence[Day], votes: Mapping[str, int]) -> ClosedBook |
         days=len(days),
         claimed=int((np.abs(sides).mean(axis=1) > KNOWN_ABOVE).sum()),
         right=int((said * change > 0).sum()),
-        edge=_figure(_Resampled(len(days), 0).covariance(said, change) / sides.shape[1], THREE_LOOKS),
+        edge=_figure(Resamples(len(days)).covariances(said, change) / sides.shape[1], THREE_LOOKS),
     )
-
-
-class _Resampled:
-    """Computes a statistic of a sample, followed by those of its resamples."""
-
-    def __init__(self, rows: int, seed: int) -> None:
-        self._rows = np.vstack([np.arange(rows), stationary_indices(rows, seed=seed)])
-
-    def mean(self, values: Floats) -> Floats:
-        means: Floats = values[self._rows].mean(axis=1)
-        return means
-
-    def covariance(self, sides: Floats, change: Floats) -> Floats:
-        centered = sides - sides.mean()  # exactly 0 for a constant vote
-        return self.mean(centered * change) - self.mean(centered) * self.mean(change)
 
 
 def _figure(draws: Floats, widening: float = 1.0) -> Figure:
     value = draws[0]
-    bounds = value + widening * (np.quantile(draws[1:], TAILS) - value)
+    bounds = value + widening * (np.array(interval_of(draws, TAILS)) - value)
     return Figure(*(round(BPS * float(each), 6) for each in (value, *bounds)))

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from quorum.research import splits
-from quorum.research.bootstrap import mean_interval
+from quorum.research.bootstrap import sum_interval
 from quorum.research.luck import selection, sharpe
 from tests.tiers import sampled
 
@@ -49,7 +49,7 @@ def test_superior_predictive_ability(seed: int) -> None:
 def test_bootstrap_interval() -> None:
     values = np.repeat(np.random.default_rng(0).standard_normal(128), 4)
     theirs = arch.StationaryBootstrap(8, values, seed=1).conf_int(np.mean, 4000, method="percentile").ravel()
-    assert tuple(mean_interval(values)) == pytest.approx(theirs, abs=0.05 * np.ptp(theirs))
+    assert tuple(np.divide(sum_interval(values), len(values))) == pytest.approx(theirs, abs=0.05 * np.ptp(theirs))
 
 
 @seeds

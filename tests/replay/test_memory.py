@@ -15,7 +15,8 @@ from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ask
 from quorum.replay.cassette.gateway import failed
-from quorum.replay.sweep import Sources, ask_models, sweep
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import ask_models, sweep
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.text import order_lines, why_not_lines
 from quorum.reports.measures.outcome import Setting

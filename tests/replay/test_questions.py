@@ -20,8 +20,8 @@ from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import Run
-from quorum.replay.settings import Settings
-from quorum.replay.sweep import Sources, book_with, settings_of, sweep
+from quorum.replay.settings import Settings, Sources
+from quorum.replay.sweep import book_with, settings_of, sweep
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import (
     AnalystSettings,

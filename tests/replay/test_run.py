@@ -21,8 +21,8 @@ from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import Run
-from quorum.replay.settings import Settings
-from quorum.replay.sweep import SharedData, Sources
+from quorum.replay.settings import Settings, Sources
+from quorum.replay.sweep import SharedData
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError

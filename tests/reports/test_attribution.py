@@ -15,7 +15,7 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.replay.sweep import book_with
 from quorum.reports.cents import in_cents
-from quorum.reports.pages.attribution.tables import attribute
+from quorum.reports.pages.attribution import attribute
 from quorum.reports.pages.results import read_results
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.execution import OrderRequested

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.explain.evidence import explain, explain_orders, shorten
+from quorum.reports.explain.evidence import Reasons, explain, gather, shorten
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import Clamp, ConsensusReached, NewsVetted
@@ -90,7 +90,8 @@ def test_explains_an_exit_without_a_vote_by_its_reason(run: FakeRun) -> None:
 def test_explains_only_the_requested_orders(run: FakeRun) -> None:
     orders = [run.order(BTC, AT + i * NS_PER_MS, "buy", "1", reason=f"reason {i}") for i in range(5)]
     root = run.write()
-    found = explain_orders(RunDir(root), [orders[1].id, orders[3].id, "unknown"])
+    read, ids = RunDir(root), [orders[1].id, orders[3].id, "unknown"]
+    found = gather(read, Reasons.read(read, ids), ids)
     assert {id: proof.proposal and proof.proposal.reason for id, proof in found.items()} == {
         orders[1].id: "reason 1",
         orders[3].id: "reason 3",

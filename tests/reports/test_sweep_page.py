@@ -10,7 +10,9 @@ import pytest
 from quorum.replay.sweep import settings_of
 from quorum.reports.measures.outcome import Outcome
 from quorum.reports.measures.watch import Stop
-from quorum.reports.pages.sweep import MAX_ROWS, Conclusion, figure, write_sweep_page
+from quorum.reports.pages.sweep import MAX_ROWS, figure
+from quorum.research.luck.choice import NO_RESULT
+from quorum.research.sweeping import write_sweep_page
 from quorum.schemas.book.parse import Scalar
 from tests.replay.fake_run import book_of
 
@@ -45,7 +47,7 @@ def test_the_page_has_a_table_and_a_chart_without_webgl(
 ) -> None:
     found = outcomes(varied)
     assert {trace["type"] for trace in figure(found)["traces"]} == kinds
-    write_sweep_page(book_of("A"), found, Conclusion(""), tmp_path / "sweep.html")
+    write_sweep_page(book_of("A"), found, NO_RESULT, tmp_path / "sweep.html")
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert page.count('<td data-v="to the end">') == len(found) - 1
     assert "the &lt;b&gt;drawdown&lt;/b&gt; breaker tripped" in page
@@ -62,7 +64,7 @@ def test_the_heatmap_has_a_panel_per_other_setting_centered_on_zero() -> None:
 
 
 def test_a_long_table_is_truncated_with_a_note(tmp_path: Path) -> None:
-    write_sweep_page(book_of("A"), outcomes({"a": range(MAX_ROWS + 5)}), Conclusion(""), tmp_path / "sweep.html")
+    write_sweep_page(book_of("A"), outcomes({"a": range(MAX_ROWS + 5)}), NO_RESULT, tmp_path / "sweep.html")
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert f"The first {MAX_ROWS} are listed; sweep.csv has all." in page
     assert "2024-04-03" not in page, "the run that stopped is last"

@@ -25,19 +25,21 @@ def explanation_examples(run: RunDir, source: str) -> Iterator[Example]:
     for proposal in proposals.values():
         vote = votes.get(proposal.consensus)
         said = f"{vote.agree} of {vote.of} models vote {vote.action} at {vote.confidence:.2f}" if vote else "no vote"
-        facts = f"Mode {proposal.mode}, {said}. {_wish(proposal)}"
+        facts = f"Mode {proposal.mode}, {said}. {_intent(proposal)}"
         yield example(facts, "Why?", proposal.reason, proposal, *filter(None, [vote]))
     for rejection in run.events("risk-decisions", TradeRejected):
         if rejection.limit and (proposed := proposals.get(rejection.proposal)):
-            facts = f"{_wish(proposed)} Limit {rejection.limit}: {rejection.limit_value}. Measured: {rejection.value}."
+            facts = (
+                f"{_intent(proposed)} Limit {rejection.limit}: {rejection.limit_value}. Measured: {rejection.value}."
+            )
             yield example(facts, "What does risk decide?", f"Rejected: {rejection.reason}", proposed, rejection)
     for approval in run.events("risk-decisions", TradeApproved):
         if approval.clamps and (proposed := proposals.get(approval.proposal)):
             clamp = approval.clamps[-1]
-            facts = f"{_wish(proposed)} Size {clamp.before:.0f}. Limit {clamp.limit}: {clamp.value}."
+            facts = f"{_intent(proposed)} Size {clamp.before:.0f}. Limit {clamp.limit}: {clamp.value}."
             answer = f"Approved, but {clamp.limit} cuts the size to {clamp.after:.0f}."
             yield example(facts, "What does risk decide?", answer, proposed, approval)
 
 
-def _wish(proposal: TradeProposed) -> str:
+def _intent(proposal: TradeProposed) -> str:
     return f"The strategy wants to be {proposal.target} at {proposal.price:.8g}."

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from quorum.agents.common.accuracy import BINS
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.measures.intervals import effective_size, wilson
-from quorum.research.bootstrap import SAMPLES, stationary_indices
+from quorum.research.bootstrap import Resamples, interval_of
 from quorum.research.learning.card import Metric
 
 SIDES = (1, 0, -1)
@@ -30,9 +30,7 @@ class Drawn(NamedTuple):
 
     def metric(self) -> Metric:
         """Return the score with its percentile interval. There must be a case."""
-        value, drawn = self.values[0], self.values[1:]
-        low, high = np.nanquantile(drawn, (0.025, 0.975))
-        return _rounded(value, low, high, self.cases)
+        return _rounded(self.values[0], *interval_of(self.values), self.cases)
 
     def minus(self, other: Drawn) -> Drawn:
         """Return the difference from another voter's score."""
@@ -45,8 +43,7 @@ class Draws:
     def __init__(self, cases: int, overlap: float = 0.0) -> None:
         """`overlap` is the mean number of cases that share a price move; 0 if cases are independent."""
         block = max(cases ** (1 / 3), OVERLAPS_PER_BLOCK * overlap) if overlap else 1.0
-        rows = stationary_indices(cases, SAMPLES, block=block)
-        self._counts = np.array([np.ones(cases), *(np.bincount(row, minlength=cases) for row in rows)])
+        self._counts = Resamples(cases, block).counts
 
     def mean(self, values: Floats | NDArray[np.bool_], among: Floats | NDArray[np.bool_] | None = None) -> Drawn:
         """Return the mean of the values. `among` selects or weighs them."""

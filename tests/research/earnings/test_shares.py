@@ -36,9 +36,9 @@ LUCKY = sum(abs(move) for move, flip in zip(MOVES, FLIPS, strict=True) if move *
 
 
 def assert_shares(earnings: VoterEarnings, *expected: float) -> None:
-    assert [float(line.share) for line in earnings.lines] == pytest.approx(expected, abs=0.0099)
-    assert sum(line.share for line in earnings.lines) == earnings.total.share
-    assert sum(line.net or 0 for line in earnings.lines) == earnings.total.net
+    assert [float(row.share) for row in earnings.rows] == pytest.approx(expected, abs=0.0099)
+    assert sum(row.share for row in earnings.rows) == earnings.total.share
+    assert sum(row.net or 0 for row in earnings.rows) == earnings.total.net
 
 
 @pytest.fixture(scope="module")
@@ -56,22 +56,22 @@ def test_planted_voters_get_the_shares_that_arithmetic_predicts(earnings: VoterE
     """One voter alone earns nothing, the coin with either other one earns LUCKY, and oracle with copy earns ALL."""
     assert [each.profit for each in earnings.coalitions] == [ALL, LUCKY, ALL, LUCKY, 0, 0, 0, 0]
     assert_shares(earnings, ALL / 2 - LUCKY / 6, LUCKY / 3, ALL / 2 - LUCKY / 6, 0)
-    assert [line.steps[0].gain for line in earnings.lines[:3]] == [ALL - LUCKY, 0, ALL - LUCKY]
+    assert [row.steps[0].gain for row in earnings.rows[:3]] == [ALL - LUCKY, 0, ALL - LUCKY]
 
 
 def test_a_bill_turns_the_same_share_into_a_loss(earnings: VoterEarnings) -> None:
-    assert [line.share - (line.net or 0) for line in earnings.lines] == [8, Decimal("0.32"), 160, 0]
-    for line in (*earnings.lines[:3], earnings.total):
-        assert line.interval
-        assert line.interval[0] < float(line.net or 0) < line.interval[1]
+    assert [row.share - (row.net or 0) for row in earnings.rows] == [8, Decimal("0.32"), 160, 0]
+    for row in (*earnings.rows[:3], earnings.total):
+        assert row.interval
+        assert row.interval[0] < float(row.net or 0) < row.interval[1]
     assert re.search("oracle earned money.*copy lost money", next(earnings.notes()))
 
 
 def test_the_changed_orders_account_for_every_gain(earnings: VoterEarnings) -> None:
-    for step in (step for line in earnings.lines for step in line.steps):
+    for step in (step for row in earnings.rows for step in row.steps):
         assert (step.added, step.removed, step.altered) == (len(step.orders), 0, 0)
         assert step.gain == sum(o.after.price * (1 if o.side == "sell" else -1) for o in step.orders if o.after)
-    assert earnings.lines[1].steps[0].orders == []  # the coin only completes some quorums 100 ms earlier
+    assert earnings.rows[1].steps[0].orders == []  # the coin only completes some quorums 100 ms earlier
 
 
 @pytest.mark.slow
@@ -94,7 +94,7 @@ def test_a_screen_screens_in_every_coalition(votes: bool, tmp_path: Path) -> Non
     earnings = earnings_of(planted_run(tmp_path, {"analysts.screen": "coin", "analysts.models": models}, passed))
     share = sum(map(abs, passed)) / len(models)
     assert_shares(earnings, share, share, share * votes, 0)
-    assert [line.bill_usd for line in earnings.lines] == [4, 80, Decimal("0.16"), 0]
+    assert [row.bill_usd for row in earnings.rows] == [4, 80, Decimal("0.16"), 0]
 
 
 @pytest.mark.slow
@@ -110,11 +110,11 @@ def test_the_rule_keeps_what_it_earns_without_votes(tmp_path: Path) -> None:
     )
     alone = planted_run(tmp_path / "b", rule | {"analysts": {}, "consensus": {}})
     earnings = earnings_of(run)
-    line = earnings.lines[-1]
-    assert (line.name, float(line.share)) == (RULE, round(alone.summary.end_equity - 100_000, 2))
-    assert 0 != line.share != earnings.total.share
-    assert float(sum(each.share for each in earnings.lines)) == round(run.summary.end_equity - 100_000, 2)
-    assert line.steps[0].sentence in quorum("explain", run.folder, *shlex.split(line.options(line.steps[0]))).out
+    row = earnings.rows[-1]
+    assert (row.name, float(row.share)) == (RULE, round(alone.summary.end_equity - 100_000, 2))
+    assert 0 != row.share != earnings.total.share
+    assert float(sum(each.share for each in earnings.rows)) == round(run.summary.end_equity - 100_000, 2)
+    assert row.steps[0].sentence in quorum("explain", run.folder, *shlex.split(row.options(row.steps[0]))).out
     assert "no model votes" in refusal("explain", alone.folder, "--voters")
 
 
@@ -124,20 +124,18 @@ def test_dollars_are_not_deducted_from_another_currency(tmp_path: Path) -> None:
             tmp_path, {"currency": "JPY", "instruments.0.id": "BTC/JPY@test", "analysts.models": ["oracle", "copy"]}
         )
     )
-    assert [line.net for line in earnings.lines] == [None, None, 0]
+    assert [row.net for row in earnings.rows] == [None, None, 0]
     assert "no bill is deducted" in list(earnings.notes())[-1]
 
 
 @pytest.mark.slow
 def test_workers_and_python_give_the_same_earnings(run: Finished, earnings: VoterEarnings) -> None:
-    assert api.Run(run.folder).earnings(workers=2)["net"].to_pylist() == [
-        float(line.net or 0) for line in earnings.lines
-    ]
+    assert api.Run(run.folder).earnings(workers=2)["net"].to_pylist() == [float(row.net or 0) for row in earnings.rows]
 
 
 @pytest.mark.slow
 def test_a_worker_that_dies_is_reported(run: Finished, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.research.earnings.replays._play_in_worker", lambda *_: os._exit(1))
+    monkeypatch.setattr("quorum.research.earnings.coalitions.play", lambda *_: os._exit(1))
     with pytest.raises(QuorumError, match="ran out of memory; use fewer workers"):
         earnings_of(run, workers=2)
 
@@ -146,7 +144,7 @@ def test_a_worker_that_dies_is_reported(run: Finished, monkeypatch: pytest.Monke
 def test_a_log_of_decisions_needs_its_recording(run: Finished, earnings: VoterEarnings, tmp_path: Path) -> None:
     recording = copytree(run.folder, tmp_path / "recording")
     brief = planted_run(tmp_path, {"on_unrecorded": "hold"}, log="decisions", verdicts=recording)
-    assert earnings_of(brief).lines == earnings.lines
+    assert earnings_of(brief).rows == earnings.rows
     rmtree(recording)
     with pytest.raises(DivergedError, match=r"answers are missing.*--log full"):
         earnings_of(brief)
@@ -181,9 +179,9 @@ def test_coalitions_that_cannot_be_replayed_are_refused(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_command_lists_the_orders_of_any_step(run: Finished, earnings: VoterEarnings) -> None:
-    line = earnings.lines[0]
-    printed = quorum("explain", run.folder, *shlex.split(line.options(line.steps[1]))).out
-    assert re.findall("[0-9a-f]{32}", printed) == [order.id for order in line.steps[1].orders] != []
+    row = earnings.rows[0]
+    printed = quorum("explain", run.folder, *shlex.split(row.options(row.steps[1]))).out
+    assert re.findall("[0-9a-f]{32}", printed) == [order.id for order in row.steps[1].orders] != []
     assert "the choices are: oracle, coin, copy" in refusal("explain", run.folder, "--orders", "claude")
     assert "add --orders" in refusal("explain", run.folder, "--silent", "coin")
 

@@ -5,7 +5,7 @@ from math import inf, sqrt
 import numpy as np
 import pytest
 
-from quorum.research.bootstrap import mean_interval, stationary_indices, sum_interval
+from quorum.research.bootstrap import stationary_indices, sum_interval
 from quorum.research.luck import selection, sharpe
 from quorum.research.luck.sharpe import Record
 
@@ -65,5 +65,5 @@ def test_the_bootstrap_draws_blocks_and_every_row_equally_often() -> None:
 def test_repeating_days_adds_little_certainty() -> None:
     once, repeated = NOISE[:, 0], np.repeat(NOISE[:, 0], 4)
     assert np.ptp(sum_interval(once)) == pytest.approx(2 * 1.96 * sqrt(400), rel=0.2)
-    assert np.ptp(mean_interval(repeated)) == pytest.approx(np.ptp(mean_interval(once)), rel=0.2)
+    assert np.ptp(sum_interval(repeated)) / 4 == pytest.approx(np.ptp(sum_interval(once)), rel=0.2)
     assert sharpe.independent_periods(repeated) < 400

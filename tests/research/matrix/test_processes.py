@@ -16,7 +16,7 @@ import pytest
 
 from benchmarks.experiment import is_under_way, write_matrix
 from quorum.replay.pool import LocalPool
-from quorum.replay.sweep import Sources
+from quorum.replay.settings import Sources
 from quorum.research.matrix import worker
 from quorum.research.matrix.outputs import RESULTS
 from quorum.schemas.errors import QuorumError

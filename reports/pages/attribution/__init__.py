@@ -1,1 +1,0 @@
-"""Where the profit of a run came from. See docs/explaining.md."""

@@ -159,9 +159,9 @@ def reached(action: str) -> Observation:
         (reached("BUY"), "3 votes were BUY or SELL, but the rule agreed with none before it expired;"),
         (
             (TradeRejected, REFUSED[1] | {"limit": "lot_size"}),
-            f"3 {NONE_APPROVED} (3 too small lot_size); change cash or the instrument's lot_size.",
+            f"3 {NONE_APPROVED} (3 too small lot_size); change cash or instruments.lot_size.",
         ),
-        (REFUSED, f"3 {NONE_APPROVED} (3 too small min_notional); change the instrument's min_notional."),
+        (REFUSED, f"3 {NONE_APPROVED} (3 too small min_notional); change instruments.min_notional."),
     ],
 )
 def test_a_run_without_trades_reports_why_and_what_to_change(event: Observation, why: str, tmp_path: Path) -> None:

@@ -1,17 +1,28 @@
-"""Connection settings and running books, for commands that query Kafka. The client logs to standard error."""
+"""How commands reach the live system: the connection, the running books, and sending a command to one."""
 
 from __future__ import annotations
 
 import os
+import time
 from typing import TYPE_CHECKING
 
+from quorum.cli.printing import fail, say
 from quorum.drills import DRILL_ADDRESS, DRILL_PREFIX
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
+    from quorum.agents.desk import Desk
     from quorum.schemas.book.book import Book
+    from quorum.schemas.events.control import Command
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
+
+NOT_YET = 7
+"""Exit code: the command was sent, but no sequencer has journaled it yet."""
+NOT_TAKEN = 5
+"""Exit code: the command is in the journal, but the book's desk has not processed it yet."""
+NOT_CLOSED = 6
+"""Exit code: the desk is closing orders and positions, but some are still open."""
 
 
 def cluster() -> Kafka:
@@ -41,6 +52,37 @@ def running_book(registry: Registry, name: str) -> Book:
         retired = " (it has been retired)" if name in registry.retired else ""
         raise QuorumError(f"no book {name!r} is running{retired}; running books: {', '.join(found) or 'none'}")
     return found[name]
+
+
+def running_desk(name: str) -> Desk | None:
+    """Return a running book's present state; None if it has not started. Raises QuorumError like `running_book`."""
+    from quorum.streams.ops.changes import present_state
+
+    kafka = cluster()
+    running_book(loaded_registry(kafka), name)
+    return present_state(kafka, name).running.desk
+
+
+def send(event: Command, wait_s: float) -> int:
+    """Send a command, wait for its effect, report the result in one sentence, and return its journal entry.
+
+    Raises QuorumError if the command was refused. Exits with `NOT_YET`, `NOT_TAKEN` or `NOT_CLOSED` if time ran out.
+    """
+    from msgspec.structs import replace
+
+    from quorum.streams.monitoring.logs import printable
+    from quorum.streams.ops.commands import command
+
+    kafka = cluster()
+    now = time.time_ns()  # a book refuses old commands, and a prompt or these imports may have taken long
+    done = command(kafka, replace(event, occurred_at=now, observed_at=now), wait_s)
+    sentence = done.sentence(event, wait_s)
+    if done.status == "refused":
+        raise QuorumError(sentence)
+    if done.status != "done":
+        fail(printable(sentence), code={"sent": NOT_YET, "journaled": NOT_TAKEN, "closing": NOT_CLOSED}[done.status])
+    say(sentence)
+    return done.seq
 
 
 def money() -> str:

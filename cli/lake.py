@@ -3,25 +3,20 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from datetime import date
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.options import refuse_options
-from quorum.interrupt import INTERRUPTED
+from quorum.cli.options import pairs, refuse_options
+from quorum.cli.printing import fail, interruptible, print_table, say
 from quorum.schemas.errors import StoreError
 
 if TYPE_CHECKING:
     from quorum.connectors.lake.chains import Partition
-    from quorum.connectors.lake.verify import Report
 
-CHECK_FAILED = 1
-PIPED_WIDTH = 160
-"""Width of a table that is not printed to a terminal, in characters."""
 NOT_SHOWN = (
     "This cannot detect that the newest segments were removed together with their head: save the heads elsewhere "
     "(--save-heads) and check against them next time (--heads)."
@@ -50,19 +45,20 @@ def verify(
     """
     from quorum.connectors.lake.verify import verify as prove
     from quorum.connectors.store.opening import open_store
+    from quorum.console import counted_progress
 
     known = _heads(heads or [], heads_file, topics or [])
-    with _interruptible("nothing was verified"), _bar("verifying") as progress:
+    with interruptible("nothing was verified"), counted_progress("verifying") as progress:
         report = prove(open_store(lake), topics=topics or [], deep=deep, heads=known, progress=progress)
-    for fault in report.faults:
-        sys.stdout.write(f"{fault}\n")
-    sys.stdout.write(f"{_report_text(report)}\n")
-    if report.faults:
-        raise typer.Exit(CHECK_FAILED)
+    what = f"{report.segments:,} segments, {report.rows:,} records, {report.files:,} files, {report.bytes:,} bytes"
+    if count := len(report.faults):
+        say(*report.faults, f"NOT intact: {count:,} fault{'s' if count > 1 else ''} in {what}")
+        fail()
+    say(f"intact: {what}")
     if save is not None:
         _save(save, report.heads)
     if not known:
-        sys.stdout.write(f"{NOT_SHOWN}\n")
+        say(NOT_SHOWN)
 
 
 @commands.command("status")
@@ -71,19 +67,14 @@ def status(lake: Lake, topics: Topics = None) -> None:
 
     Example: quorum lake status s3://bucket/lake --topic journal
     """
-    from rich.table import Table
-
     from quorum.connectors.lake.chains import partitions_of, read_partition
     from quorum.connectors.store.opening import open_store
-    from quorum.console import Console
 
     store = open_store(lake)
     places = partitions_of(store, topics or [])
-    table = Table("topic", "partitions", "segments", "records", "files", "bytes", "offsets", "from", "to")
-    for topic in dict.fromkeys(topic for topic, _ in places):
-        table.add_row(*_row(topic, [read_partition(store, *place) for place in places if place[0] == topic]))
-    console = Console()
-    Console(width=console.width if console.is_terminal else PIPED_WIDTH).print(table)
+    chains = [(topic, read_partition(store, topic, partition)) for topic, partition in places]
+    rows = (_row(topic, [chain for of, chain in chains if of == topic]) for topic in dict(places))
+    print_table(("topic", "partitions", "segments", "records", "files", "bytes", "offsets", "from", "to"), rows)
 
 
 @commands.command("compact")
@@ -105,19 +96,20 @@ def compact(
     from quorum.connectors.lake.chains import partitions_of, read_partition
     from quorum.connectors.lake.compact import compact as merge
     from quorum.connectors.store.opening import open_store
+    from quorum.console import counted_progress
     from quorum.storage.span import parse_time
 
     store = open_store(lake)
     until = min(parse_time(before) or time_ns(), time_ns())
     merges = files = 0
     places = partitions_of(store, topics or [])
-    with _interruptible("finished merges are complete"), _bar("compacting") as progress:
+    with interruptible("finished merges are complete"), counted_progress("compacting") as progress:
         for done, (topic, partition) in enumerate(places, 1):
             chain = read_partition(store, topic, partition)
             merged = merge(store, topic, partition, [link.manifest for link in chain.links], until)
             merges, files = merges + merged.merges, files + merged.files
             progress(done, len(places))
-    sys.stdout.write(f"{lake}: {files:,} files merged into {merges:,}\n")
+    say(f"{lake}: {files:,} files merged into {merges:,}")
 
 
 @commands.command("setup")
@@ -155,8 +147,8 @@ def setup(
     policy = Policy(encryption="aws:kms" if kms_key else "AES256", kms_key=kms_key, lock="" if lock == "none" else lock)
     lacks = apply_policy(lake, policy)
     encryption = "none" if NO_ENCRYPTION in lacks else policy.encryption
-    sys.stdout.write(f"{lake}: set up (encryption {encryption}, lock {lock})\n")
-    sys.stdout.writelines(f"this store lacks {feature}\n" for feature in lacks)
+    say(f"{lake}: set up (encryption {encryption}, lock {lock})")
+    say(*(f"this store lacks {feature}" for feature in lacks))
 
 
 @commands.command("build")
@@ -180,16 +172,16 @@ def build(
 
     first, last = (_day(text) if text else None for text in (start, end))
     left = "finished days have their bars, but may lack indicators"
-    with _interruptible(left), Console(file=sys.stderr).status("building") as shown:
+    with interruptible(left), Console(file=sys.stderr).status("building") as shown:
         store = open_store(lake)
         report = make(store, first, last, lambda day: shown.update(f"built {day}"))
         shown.update("computing indicators")
         files = report.files + build_indicators(store, IndicatorColumns, first)
     rows = ", ".join(f"{count:,} {what}" for what, count in sorted(report.rows.items())) or "no finished period"
-    sys.stdout.write(f"{lake}: {rows}, in {files:,} files\n")
+    say(f"{lake}: {rows}, in {files:,} files")
     if late := {name: count for name, count in report.late.items() if count}:
         counts = ", ".join(f"{count:,} of {name}" for name, count in late.items())
-        sys.stdout.write(f"trades that arrived too late for their bar: {counts}\n")
+        say(f"trades that arrived too late for their bar: {counts}")
 
 
 @commands.command("restore")
@@ -211,6 +203,7 @@ def restore(
 
     from quorum.cli.cluster import cluster
     from quorum.connectors.store.opening import open_store
+    from quorum.console import counted_progress
     from quorum.formats import moment
     from quorum.streams.kafka.wire import JOURNAL
     from quorum.streams.lake.restore import restore as write
@@ -218,17 +211,17 @@ def restore(
     kafka = cluster()
     if namespace is not None:
         kafka = structs.replace(kafka, namespace=namespace)
-    with _interruptible("repeat the command to resume"), _bar("restoring") as progress:
+    with interruptible("repeat the command to resume"), counted_progress("restoring") as progress:
         done = write(kafka, open_store(lake), topics or [], progress)
     for topic in dict.fromkeys(each.topic for each in done):
         parts = [each for each in done if each.topic == topic]
         records, there = sum(each.records for each in parts), sum(each.there for each in parts)
         before = f" in addition to {there:,} already there" if there else ""
-        sys.stdout.write(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}\n")
+        say(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}")
         if retimed := sum(each.retimed for each in parts):
-            sys.stdout.write(f"  {retimed:,} of them had no producer timestamp and got new ones\n")
+            say(f"  {retimed:,} of them had no producer timestamp and got new ones")
         for each in (each for each in parts if topic == JOURNAL and each.ends_at):
-            sys.stdout.write(f"  partition {each.partition} ends at {moment(each.ends_at)} UTC\n")
+            say(f"  partition {each.partition} ends at {moment(each.ends_at)} UTC")
 
 
 @commands.command("postgres")
@@ -269,7 +262,7 @@ def postgres(
             open_run(run)
         with connect(dsn) as connection:
             for run in runs:
-                sys.stdout.write(f"{project_run(connection, run)}\n")
+                say(project_run(connection, run))
         return
 
     from quorum.cli.cluster import cluster
@@ -280,7 +273,7 @@ def postgres(
     kafka = cluster()
     if once or rebuild:
         with connect(dsn) as connection:
-            sys.stdout.write(f"{Projector(connection, kafka, allow_gaps=allow_gaps).catch_up(rebuild=rebuild)}\n")
+            say(Projector(connection, kafka, allow_gaps=allow_gaps).catch_up(rebuild=rebuild))
     else:
         logs.configure("projector", secrets=[kafka.password])
         with stop_on_signal() as stopping:
@@ -305,12 +298,7 @@ def _heads(options: Sequence[str], file: Path | None, topics: Sequence[str]) -> 
         except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
             raise StoreError(f"{file}: is not a file written by --save-heads: {error}") from None
         found = {name: sha for name, sha in found.items() if not topics or name.rpartition("/")[0] in topics}
-    for text in options:
-        name, equals, sha = text.partition("=")
-        if not (name and equals and sha):
-            raise StoreError(f"--head {text}: write TOPIC/PARTITION=SHA, as in --head journal/3=0a1b…")
-        found[name] = sha
-    return found
+    return found | pairs("--head", options, "TOPIC/PARTITION=SHA, as in --head journal/3=0a1b…")
 
 
 def _save(path: Path, heads: dict[str, str]) -> None:
@@ -322,49 +310,12 @@ def _save(path: Path, heads: dict[str, str]) -> None:
         raise StoreError(f"{path}: cannot be written: {error.strerror or error}") from None
 
 
-def _report_text(report: Report) -> str:
-    what = f"{report.segments:,} segments, {report.rows:,} records, {report.files:,} files, {report.bytes:,} bytes"
-    if not report.faults:
-        return f"intact: {what}"
-    count = len(report.faults)
-    return f"NOT intact: {count:,} fault{'s' if count > 1 else ''} in {what}"
+def _row(topic: str, chains: Sequence[Partition]) -> tuple[str, ...]:
+    from quorum.formats import moment
 
-
-def _row(topic: str, chains: Sequence[Partition]) -> Iterator[str]:
     manifests = [link.manifest for chain in chains for link in chain.links]
     files = [file for chain in chains for file, _ in chain.files.values()]
     times = [at for each in manifests for at in (each.observed_from, each.observed_to) if at]
-    yield topic
-    yield f"{len(chains)}"
-    yield f"{len(manifests):,}"
-    yield f"{sum(each.rows for each in manifests):,}"
-    yield f"{len(files):,}"
-    yield f"{sum(file.bytes for file in files):,}"
-    yield f"{sum(each.next - each.first for each in manifests):,}"
-    yield _shown(min(times, default=0))
-    yield _shown(max(times, default=0))
-
-
-def _shown(ns: int) -> str:
-    from quorum.formats import moment
-
-    return moment(ns) if ns else "-"
-
-
-@contextmanager
-def _interruptible(left: str) -> Iterator[None]:
-    try:
-        yield
-    except KeyboardInterrupt:
-        sys.stderr.write(f"quorum: interrupted; {left}\n")
-        raise typer.Exit(INTERRUPTED) from None
-
-
-@contextmanager
-def _bar(what: str) -> Iterator[Callable[[int, int], None]]:
-    """Draw a progress bar and yield a function that updates it with done and total."""
-    from quorum.console import Bar
-
-    with Bar() as bar:
-        task = bar.add_task(what, total=None)
-        yield lambda done, total: bar.update(task, completed=done, total=total)
+    records, offsets = sum(each.rows for each in manifests), sum(each.next - each.first for each in manifests)
+    counts = len(chains), len(manifests), records, len(files), sum(file.bytes for file in files), offsets
+    return topic, *(f"{count:,}" for count in counts), *(moment(end(times)) if times else "-" for end in (min, max))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import atexit
 import errno
 import faulthandler
-import gc
 import os
 import sys
 from typing import Annotated, NoReturn
@@ -15,6 +14,7 @@ from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
 from quorum.cli.commands import Root
 from quorum.cli.guesses import OPTION_GUESSES
+from quorum.collector import freeze
 from quorum.crashes import CRASHED, CRASHES, watch_threads
 from quorum.output import guard_output
 from quorum.schemas.errors import KafkaError, QuorumError
@@ -100,7 +100,7 @@ def run() -> None:
     """Run the command line; a user's mistake prints one sentence, not a traceback."""
     faulthandler.enable(_STDERR)  # a crash in native code would otherwise leave no trace
     guard_output()
-    atexit.register(_freeze_collector)
+    atexit.register(freeze)
     watch_threads()
     try:
         _dispatch()
@@ -163,15 +163,6 @@ def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     sys.stderr.write(f"quorum: {' '.join(sentence.splitlines())}\n")
     sys.exit(exit_code)
-
-
-def _freeze_collector() -> None:
-    """Freeze the garbage collector, so that the interpreter doesn't search numba's objects for cycles at exit.
-
-    Not with DuckDB or PyTorch's Triton loaded: their bindings would report the frozen objects as leaked.
-    """
-    if sys.modules.keys().isdisjoint(("duckdb", "triton")):
-        gc.freeze()
 
 
 def refused_by_kafka(error: Exception) -> str:

@@ -1,14 +1,20 @@
-"""Options that several commands share."""
+"""Options that several commands share, and the checks of their values."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from decimal import Decimal, InvalidOperation
+from difflib import get_close_matches
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, TypeVar, cast
 
 import typer
 
 from quorum.schemas.errors import QuorumError
 
+Name = TypeVar("Name", bound=str)
 Overrides = Annotated[
     list[str] | None,
     typer.Option("--set", metavar="PATH=VALUE", help="Override a setting of the book: risk.order_pct=5. Repeatable."),
@@ -30,6 +36,32 @@ Cassette = Annotated[
     typer.Option(help="Folder of recorded model calls. Missing answers are asked once, within the budget, and saved."),
 ]
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON document.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
+SERVE_PORT = 8600
+SERVE_URL = f"http://127.0.0.1:{SERVE_PORT}"
+
+
+def book_name(name: str) -> str:
+    """Return an argument that can be a book's name. Raises QuorumError for any other, such as a file's."""
+    if is_path(name):
+        raise QuorumError(
+            f"{name!r} is not a book's name, which has only a-z, 0-9 and hyphens; `quorum status` lists the names"
+        )
+    return name
+
+
+def is_path(argument: str) -> bool:
+    """Return whether an argument cannot be a book's name. No file in the current folder can hide a live book."""
+    from quorum.schemas.fields import BOOK_NAME
+
+    return not BOOK_NAME.fullmatch(argument)
+
+
+BookName = Annotated[str, typer.Argument(metavar="BOOK", help="The book's name.", callback=book_name)]
+BookOrRun = Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, or a run's path, such as ./run.")]
+Reason = Annotated[str, typer.Option(help="Reason, recorded in the log.")]
+Operator = Annotated[str, typer.Option(help="Your operator name; default: your login name.")]
+Wait = Annotated[float, typer.Option("--wait", min=0, help="Maximum seconds to wait for the command to take effect.")]
 
 
 def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:
@@ -38,3 +70,32 @@ def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:
         source = ctx.get_parameter_source(each.name) if each.name in names else None
         if source is not None and source.name == "COMMANDLINE":
             raise QuorumError(f"{'/'.join([*each.opts, *each.secondary_opts])} does not apply to {mode}; omit it")
+
+
+def one_of(known: Collection[Name], name: str, what: str) -> Name:
+    """Return a name if it is known. Raises QuorumError, with the closest name or else all of them, if it is not."""
+    if name in known:
+        return cast("Name", name)
+    close = get_close_matches(name, known, n=1)
+    advice = f"did you mean {close[0]}?" if close else f"the choices are: {', '.join(known) or 'none'}"
+    raise QuorumError(f"there is no {what} {name!r}; {advice}")
+
+
+def pairs(option: str, texts: Iterable[str] | None, example: str, value: str = ".+") -> dict[str, str]:
+    """Parse the NAME=VALUE pairs of a repeated option. Raises QuorumError unless each value matches `value`."""
+    found: dict[str, str] = {}
+    for text in texts or ():
+        pair = re.fullmatch(f"([^=]+)=({value})", text)
+        if pair is None:
+            raise QuorumError(f"{option} {text}: write {example}")
+        if found.setdefault(pair[1], pair[2]) != pair[2]:
+            raise QuorumError(f"{option} gives {pair[1]} two values; keep one")
+    return found
+
+
+def amount(option: str, text: str, *, may_be_zero: bool = False) -> Decimal:
+    """Parse a price, a quantity or a sum of money. Raises QuorumError unless it is a positive number."""
+    with suppress(InvalidOperation):
+        if (value := Decimal(text)).is_finite() and (value > 0 or (may_be_zero and value == 0)):
+            return value
+    raise QuorumError(f"{option} {text}: must be a number {'of at least zero' if may_be_zero else 'above zero'}")

@@ -9,9 +9,10 @@ from typing import Annotated
 
 import typer
 
+from quorum.cli.options import SERVE_PORT
+from quorum.cli.printing import say, tell
 from quorum.schemas.errors import QuorumError
 
-PORT = 8600
 DEFAULT_RUNS = Path("out")
 
 
@@ -24,7 +25,7 @@ def serve(
     history: Annotated[int, typer.Option(min=1, metavar="HOURS", help="How far back to read live books.")] = 24,
     read_only: Annotated[bool, typer.Option("--read-only", help="Refuse commands, orders and what-ifs.")] = False,
     host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1",
-    port: Annotated[int, typer.Option(min=0, max=65_535, help="Port to listen on; 0 takes a free one.")] = PORT,
+    port: Annotated[int, typer.Option(min=0, max=65_535, help="Port to listen on; 0 takes a free one.")] = SERVE_PORT,
     url: Annotated[
         list[str] | None, typer.Option(help="Address that browsers use, such as a TLS proxy's; repeatable.")
     ] = None,
@@ -55,15 +56,15 @@ def serve(
     with listen(host, port) as listener:
         address = access.origins[0] if access.origins else f"http://{name}:{listener.getsockname()[1]}"
         if name not in LOOPBACK:
-            sys.stderr.write(f"quorum: traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it\n")
+            tell(f"traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it")
         user = getpass.getuser()
         if sys.stdout.isatty():
             link = access.credentials.link(address, user, access.scopes, signs_as=user)
             sys.stdout.write(f"Open {link}\nThe link works once. Ctrl-C stops the server. For another link, run: ")
         else:  # whoever reads the log could use the link
             sys.stdout.write(f"Serving {address}\nTo log in, run: ")
-        sys.stdout.write(f"quorum ops token --link --url {address}\n")
+        say(f"quorum ops token --link --url {address}")
         if live:
-            sys.stdout.write(f"Pages open once the last {history} h have been read from Kafka.\n")
+            say(f"Pages open once the last {history} h have been read from Kafka.")
         sys.stdout.flush()
         server_of(create_app(sources, access), access).run([listener])

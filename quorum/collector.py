@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -20,3 +21,12 @@ def gc_paused() -> Iterator[None]:
     finally:
         if was_on:
             gc.enable()
+
+
+def freeze() -> None:
+    """Exempt all objects from collection, so that a process that is about to end doesn't search them for cycles.
+
+    Not with DuckDB or PyTorch's Triton loaded: their bindings would report the frozen objects as leaked.
+    """
+    if sys.modules.keys().isdisjoint(("duckdb", "triton")):
+        gc.freeze()

@@ -84,3 +84,11 @@ def fetch_progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
     with Bar() as bar:
         task = bar.add_task(what, total=total)
         yield lambda more: bar.update(task, advance=more)
+
+
+@contextmanager
+def counted_progress(what: str) -> Iterator[Callable[[int, int], None]]:
+    """Yield a function that sets a progress bar to the amount done and the total."""
+    with Bar() as bar:
+        task = bar.add_task(what, total=None)
+        yield lambda done, total: bar.update(task, completed=done, total=total)

@@ -72,7 +72,7 @@ def print_json(document: object) -> None:
     """Print indented JSON. The document may contain structs and decimals."""
     import msgspec
 
-    sys.stdout.write(json_text(msgspec.to_builtins(document)))
+    sys.stdout.write(msgspec.json.format(msgspec.json.encode(document)).decode() + "\n")
 
 
 class _Guarded:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import AsJson, refuse_options
+from quorum.cli.options import AsJson, pairs, refuse_options
+from quorum.cli.printing import print_caveats, print_table, say
+from quorum.collector import gc_paused
 from quorum.output import print_json
 from quorum.schemas.errors import ArchiveError
 
@@ -79,13 +80,12 @@ def compare(
         from quorum.cli.backtest.imported import compare_with_engine
 
         refuse_options(ctx, "another engine's result", *_OF_A_LIVE_RUN)
-        compare_with_engine(run, other, strategy, within_s, instrument or [], as_json)
+        compare_with_engine(run, other, strategy, within_s, pairs("--instrument", instrument, "THEIRS=OURS"), as_json)
     else:
         raise ArchiveError(f"{other}: is neither a run nor a result of freqtrade or NautilusTrader; check the path")
 
 
 def _compare_runs(a: Path, b: Path, as_json: bool) -> None:
-    from quorum.collector import gc_paused
     from quorum.replay.difference.comparison import compare_runs
 
     with gc_paused():
@@ -93,37 +93,28 @@ def _compare_runs(a: Path, b: Path, as_json: bool) -> None:
     if as_json:
         print_json(compared)
     else:
-        sys.stdout.write(f"A: {a}\nB: {b}\n")
+        say(f"A: {a}\nB: {b}")
         print_comparison(compared)
 
 
 def print_comparison(compared: Comparison) -> None:
     """Print the settings, the metrics, the first differences and the caveats."""
-    from rich.box import SIMPLE
-    from rich.table import Column, Table
-
-    from quorum.console import Console
     from quorum.formats import MINUS, measured, number
     from quorum.reports.measures.metrics import METRICS
 
-    settings = Table(*(Column(name, overflow="fold") for name in ("setting", "A", "B")), box=SIMPLE)
-    for changed in compared.settings:
-        settings.add_row(changed.setting, changed.a, changed.b)
-    metrics = Table("metric", *(Column(name, justify="right") for name in ("A", "B", f"B {MINUS} A")), box=SIMPLE)
+    if compared.settings:
+        print_table(("setting", "A", "B"), ((each.setting, each.a, each.b) for each in compared.settings))
+    else:
+        say("The books have the same settings.")
+    rows = []
     for pair in compared.metrics:
-        label, unit = METRICS[pair.metric].label, METRICS[pair.metric].unit
-        change = pair.difference
-        difference = ""
-        if change:
-            size = f"{number(abs(change))} points" if unit == "%" else measured(abs(change), unit)
-            difference = ("+" if change > 0 else MINUS) + size
-        metrics.add_row(label, measured(pair.a, unit), measured(pair.b, unit), difference)
-    console = Console(highlight=False)
-    console.print(settings if compared.settings else "The books have the same settings.")
-    console.print(metrics)
-    console.print("\n".join(_differences(compared)), soft_wrap=True)
-    for caveat in compared.caveats:
-        console.print(caveat, style="bold yellow", soft_wrap=True)
+        label, unit, change = METRICS[pair.metric].label, METRICS[pair.metric].unit, pair.difference or 0
+        size = f"{number(abs(change))} points" if unit == "%" else measured(abs(change), unit)
+        difference = ("+" if change > 0 else MINUS) + size if change else ""
+        rows.append((label, measured(pair.a, unit), measured(pair.b, unit), difference))
+    print_table(("metric", "A", "B", f"B {MINUS} A"), rows)
+    say(*_differences(compared))
+    print_caveats(compared.caveats)
 
 
 def _differences(compared: Comparison) -> Iterator[str]:

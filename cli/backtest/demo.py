@@ -11,6 +11,8 @@ from typing import Annotated
 
 import typer
 
+from quorum.cli.printing import print_columns, say
+from quorum.collector import freeze, gc_paused
 from quorum.schemas.errors import QuorumError
 
 OUT = Path("out") / "demo"
@@ -40,8 +42,6 @@ def demo(
     Example: quorum demo --days 7 --bar-min 1
     """
     from quorum.cli.backtest.replay import run_replay
-    from quorum.collector import gc_paused
-    from quorum.interrupt import INTERRUPTED
 
     with gc_paused():
         from quorum.replay.settings import Settings
@@ -60,10 +60,11 @@ def demo(
         text = _book_yaml(book, mode, bar_min)
         rows = write_archive(out / "archive", scenario)
         write_book({book: text}, force=True)
-        sys.stdout.write(f"{out / 'archive'}: {rows:,} synthetic bars and texts of {days} days (seed {seed})\n")
-        if run_replay(load_book(book), Settings(archive=out / "archive", out=out / "run")):
-            raise typer.Exit(INTERRUPTED)
-    sys.stdout.write(_next_steps(out / "run"))
+        say(f"{out / 'archive'}: {rows:,} synthetic bars and texts of {days} days (seed {seed})")
+        run_replay(load_book(book), Settings(archive=out / "archive", out=out / "run"))
+        freeze()
+    say("", "Try next:")
+    print_columns((f"  {command}", f"# {shows}") for command, shows in _next_steps(out / "run").items())
 
 
 def _book_yaml(file: Path, mode: str, bar_min: int) -> str:
@@ -83,12 +84,10 @@ def _book_yaml(file: Path, mode: str, bar_min: int) -> str:
     return book_yaml("demo", fitted, mode, "archive", file=str(file), title=title)
 
 
-def _next_steps(run: Path) -> str:
+def _next_steps(run: Path) -> dict[str, str]:
     program = sys.argv[0] if "MAKELEVEL" in os.environ else "quorum"  # with make, it need not be on the PATH
-    steps = {
+    return {
         shlex.join([program, "explain", str(run)]): "where the result came from, and whether it is luck",
         shlex.join([program, "replay", str(run), "--without", "textblob"]): "the same market without one voter",
         shlex.join([program, "serve", str(run)]): "each trade with its news and votes, in your browser",
     }
-    width = max(map(len, steps))
-    return "\nTry next:\n" + "".join(f"  {command:{width}}  # {shows}\n" for command, shows in steps.items())

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from quorum.cli.printing import print_columns, print_table, say
 from quorum.output import print_json
 
 if TYPE_CHECKING:
@@ -31,32 +31,17 @@ def compute(run: Path, archive: str | None, workers: int, keep: bool) -> VoterEa
 
 def print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
     """Print each voter's share, bill and net, and where to find the orders behind them."""
-    from rich.box import HORIZONTALS
-    from rich.table import Column, Table
-
-    from quorum.console import Console
     from quorum.reports.pages.earnings import HEADINGS
     from quorum.storage.rundir import EARNINGS, REPORT
 
-    figures = (Column(heading, justify="right", overflow="fold") for heading in HEADINGS[1:])
-    table = Table(
-        Column(HEADINGS[0], overflow="fold"),
-        *figures,
-        box=HORIZONTALS,
-        padding=(0, 1, 0, 0),
-        show_edge=False,
-        title=f"What each voter earned, {found.currency}",
-    )
-    for row in (*found.rows, found.total):
-        table.add_row(row.label, *row.cells(), end_section=row is found.rows[-1])
-    Console().print(table)
-    sys.stdout.writelines(f"{note}\n" for note in found.notes())
+    *voters, total = ((each.label, *each.cells()) for each in (*found.rows, found.total))
+    print_table(HEADINGS, [*voters, (), total], f"What each voter earned, {found.currency}")
     kept = f" or open {kept_in / (REPORT if (kept_in / REPORT).is_file() else EARNINGS)}" if kept_in else ""
-    sys.stdout.write(f"For the orders behind each share, use --orders VOTER{kept}\n\n")
+    say(*found.notes(), f"For the orders behind each share, use --orders VOTER{kept}", "")
 
 
 def print_orders(run: Path, voter: str, silent: list[str], archive: str | None, as_json: bool) -> None:
-    """Print the orders that a voter changed: one per line, however narrow the terminal is, so that ids stay whole."""
+    """Print the orders that a voter changed."""
     from quorum.connectors.store.protocol import place_of
     from quorum.console import fetch_progress
     from quorum.reports.pages.compare import Finished
@@ -69,7 +54,6 @@ def print_orders(run: Path, voter: str, silent: list[str], archive: str | None, 
     if as_json:
         print_json(step)
         return
-    rows = [ORDER_HEADINGS, *(order.cells() for order in step.orders)] if step.orders else []
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    sys.stdout.writelines("  ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
-    sys.stdout.write(f"{step.sentence}\n")
+    if step.orders:
+        print_columns([ORDER_HEADINGS, *(order.cells() for order in step.orders)])
+    say(step.sentence)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import AsJson, refuse_options
+from quorum.cli.options import AsJson, one_of, refuse_options
+from quorum.cli.printing import emphasize, print_caveats, print_table, say
 from quorum.output import print_json
 from quorum.schemas.errors import BookError
 
@@ -82,7 +82,6 @@ def explain(
 def _attribution(run: Path, by: list[str] | None) -> Attribution:
     from msgspec.structs import replace
 
-    from quorum.replay.difference.changes import one_of
     from quorum.reports.pages.attribution import TITLES, attribute
     from quorum.reports.pages.compare import Finished
 
@@ -93,44 +92,30 @@ def _attribution(run: Path, by: list[str] | None) -> Attribution:
 
 
 def _print_profit(found: Attribution) -> None:
-    from rich.table import Column, Table
+    from rich.text import Text
 
-    from quorum.console import Console
     from quorum.formats import signed
     from quorum.reports.pages.attribution import TITLES
 
-    figures = (Column(heading, justify="right", no_wrap=True) for heading in ("Trades", found.currency))
-    table = Table(Column(overflow="fold"), *figures, Column(no_wrap=True))
+    rows: list[tuple[str | Text, ...]] = []
     for key, parts in found.by.items():
-        table.add_row(TITLES[key], style="bold")
+        rows.append((Text(TITLES[key], "bold"),))
         most = max((abs(part.pnl) for part in parts), default=0) or 1
         for part in parts:
             length = round(BAR_CHARS * part.pnl / most)
             bar = f"{'█' * -length:>{BAR_CHARS}}│{'█' * length}"
-            table.add_row(f"  {part.name}", f"{part.trades:,}" if part.trades else "", signed(part.pnl), bar)
-        table.add_section()
-    table.add_row("Each adds up to", "", signed(found.profit), style="bold")
-    Console().print(table)
-    sys.stdout.writelines(f"{note}\n" for note in found.notes)
-    sys.stdout.write("\n")
+            rows.append((f"  {part.name}", f"{part.trades:,}" if part.trades else "", signed(part.pnl), bar))
+        rows.append(())
+    print_table(("", "Trades", found.currency), [*rows, (Text("Each adds up to", "bold"), "", signed(found.profit))])
+    say(*found.notes, "")
 
 
 def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> None:
-    from rich.box import SIMPLE
-    from rich.table import Column, Table
-
-    from quorum.console import Console
     from quorum.research.luck.verdict import LIMITS, explained
 
-    console = Console(highlight=False)
-    console.print(verdict.sentence, style="bold", soft_wrap=True)
-    console.print(f"Judged: {judged}", soft_wrap=True)
-    for caveat in verdict.caveats:
-        if caveat not in already_printed:
-            console.print(caveat, style="bold yellow", soft_wrap=True)
+    emphasize(verdict.sentence)
+    say(f"Judged: {judged}")
+    print_caveats(caveat for caveat in verdict.caveats if caveat not in already_printed)
     if verdict.figures:
-        table = Table(Column(no_wrap=True), Column(justify="right", no_wrap=True), "", box=SIMPLE, show_header=False)
-        for line in explained(verdict):
-            table.add_row(*line)
-        console.print(table)
-        console.print(LIMITS, soft_wrap=True)
+        print_table((), explained(verdict))
+        say(LIMITS)

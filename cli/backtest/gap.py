@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from quorum.cli.printing import say
+from quorum.connectors.files.code import read_code
+from quorum.connectors.store.protocol import place_of
+from quorum.console import fetch_progress
+from quorum.formats import moment
 from quorum.output import print_json
-
-if TYPE_CHECKING:
-    from quorum.research.gap.chain import Gap
+from quorum.research.gap.chain import Gap, split_gap
+from quorum.research.gap.page import headline, remarks, rows, write_gap
+from quorum.research.gap.steps import Step
 
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
     """Print why a live book made more or less than its backtest, and write that to the page `html` if given."""
-    from quorum.connectors.files.code import read_code
-    from quorum.connectors.store.protocol import place_of
-    from quorum.console import fetch_progress
-    from quorum.research.gap.chain import split_gap
-    from quorum.research.gap.page import write_gap
-    from quorum.research.gap.steps import Step
-
     files = [read_code(path) for path in code]
     with fetch_progress("replays", len(Step)) as advance:
         found = split_gap(run, place_of(archive) if archive else None, files, advance)
@@ -33,8 +29,6 @@ def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html
 
 
 def _print(found: Gap) -> None:
-    from quorum.formats import moment
-    from quorum.research.gap.page import headline, remarks, rows
 
     lines = [f"{found.book}, {moment(found.start)} to {moment(found.end)} UTC", headline(found), ""]
     for row in rows(found):
@@ -43,4 +37,4 @@ def _print(found: Gap) -> None:
         elif row.orders:
             first = moment(row.orders[0].at)
             lines.append(f"  {row.label:<34}{row.text:>12}   changed orders: {len(row.orders):,}, from {first}")
-    sys.stdout.write("\n".join([*lines, "", *remarks(found), ""]))
+    say(*lines, "", *remarks(found))

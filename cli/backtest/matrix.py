@@ -2,28 +2,35 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-import typer
-
-from quorum.cli.asking import INCOMPLETE
-from quorum.interrupt import INTERRUPTED, stopped_by_interrupt
+from quorum.cli.backtest.matrixfile import load_plan
+from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
+from quorum.console import Bar
+from quorum.formats import measured, short_labels
+from quorum.interrupt import stopped_by_interrupt
+from quorum.replay.pool import LocalPool, Pool
 from quorum.replay.progress import asking_progress
+from quorum.replay.settings import Reached
+from quorum.research.matrix.asking import Asker
+from quorum.research.matrix.experiment import (
+    Preview,
+    check_periods,
+    count_rows,
+    estimate_costs,
+    preview_of,
+    run_experiment,
+)
+from quorum.research.matrix.folds import Folds, folds_of
+from quorum.research.matrix.outputs import PAGE, shown_metrics, write_outputs
+from quorum.research.matrix.plan import Plan
+from quorum.research.matrix.runner import Advance, Runner
+from quorum.research.matrix.store import Store
+from quorum.research.matrix.summary import HOW_RANKED, Summary, summarize
 from quorum.schemas.errors import BookError
-
-if TYPE_CHECKING:
-    from quorum.replay.pool import Pool
-    from quorum.replay.settings import Reached
-    from quorum.research.matrix.experiment import Preview
-    from quorum.research.matrix.folds import Folds
-    from quorum.research.matrix.plan import Plan
-    from quorum.research.matrix.runner import Advance
-    from quorum.research.matrix.summary import Summary
 
 SHOWN = 10
 MAX_ROWS = 200_000
@@ -34,10 +41,6 @@ def run_matrix(
     matrix: Path, overrides: list[str] | None, out: Path | None, workers: int | None, ray: str | None, estimate: bool
 ) -> None:
     """Run a matrix and print its ranking, or only estimate its size and cost. Exits 1 if rows failed."""
-    from quorum.cli.backtest.matrixfile import load_plan
-    from quorum.research.matrix.experiment import count_rows, preview_of
-    from quorum.research.matrix.folds import folds_of
-
     if ray and workers:
         raise BookError("--ray uses every core of the cluster; leave out --workers")
     plan = load_plan(matrix, overrides)
@@ -53,23 +56,14 @@ def run_matrix(
         if any(book.models[name].is_hosted for book in preview.asking.values() for name in book.asked):
             price = _price(plan, preview, folds, cassette)
             raise BookError(f"{matrix}: {price}; set budget_usd to the most that you will spend")
-    try:
-        with closing(_pool(ray, workers)) as pool:
-            summary = _run(plan, folds, pool, folder, cassette)
-    except KeyboardInterrupt:
-        sys.stderr.write(f"quorum: interrupted; {folder} keeps the finished rows, so repeat the command to resume\n")
-        raise typer.Exit(INTERRUPTED) from None
+    left = f"{folder} keeps the finished rows, so repeat the command to resume"
+    with interruptible(left), closing(_pool(ray, workers)) as pool:
+        summary = _run(plan, folds, pool, folder, cassette)
     if summary.failures:
-        raise typer.Exit(INCOMPLETE)
+        fail()
 
 
 def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> Summary:
-    from quorum.research.matrix.asking import Asker
-    from quorum.research.matrix.experiment import count_rows, run_experiment
-    from quorum.research.matrix.outputs import PAGE, write_outputs
-    from quorum.research.matrix.runner import Runner
-    from quorum.research.matrix.store import Store
-    from quorum.research.matrix.summary import summarize
 
     with closing(Store(folder)) as store, _progress(count_rows(plan, folds)) as advance:
         asker = Asker(store, cassette, plan.matrix.budget_usd, _watch)
@@ -80,9 +74,9 @@ def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> 
         summary = summarize(runner, folds, found, asker.spent())
         write_outputs(folder, runner, folds, found, summary)
     _print(summary)
-    sys.stdout.write(
+    say(
         f"{summary.rows:,} rows, {runner.replayed:,} replayed now; ${summary.spent_usd:,.4f} spent on models so far\n"
-        f"{folder / PAGE}\n"
+        f"{folder / PAGE}"
     )
     return summary
 
@@ -94,27 +88,22 @@ def _pool(ray: str | None, workers: int | None) -> Pool:
         return RayPool(ray)
     from loky import cpu_count
 
-    from quorum.replay.pool import LocalPool
-
     return LocalPool(workers or cpu_count())
 
 
 def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
-    from quorum.research.matrix.experiment import check_periods, count_rows, preview_of
 
     preview = preview_of(plan)
     check_periods(plan, preview)
-    sys.stdout.write(f"up to {count_rows(plan, folds):,} rows; {_price(plan, preview, folds, cassette)}\n")
+    say(f"up to {count_rows(plan, folds):,} rows; {_price(plan, preview, folds, cassette)}")
     if invalid := preview.invalid.total():
-        sys.stderr.write(
-            f"quorum: {invalid:,} of {invalid + len(preview.books):,} candidates would fail and are not priced;"
-            f" the first: {next(iter(preview.invalid))}\n"
+        fail(
+            f"{invalid:,} of {invalid + len(preview.books):,} candidates would fail and are not priced;"
+            f" the first: {next(iter(preview.invalid))}"
         )
-        raise typer.Exit(INCOMPLETE)
 
 
 def _price(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
-    from quorum.research.matrix.experiment import estimate_costs
 
     found = estimate_costs(plan, preview, folds, cassette)
     if not found:
@@ -138,8 +127,6 @@ def _watch(stopping: threading.Event) -> Iterator[Callable[[Reached], None]]:
 @contextmanager
 def _progress(rows: int) -> Iterator[Advance]:
     """Show the backtests and the time left. Rows that need none leave the total, or they would count as speed."""
-    from quorum.console import Bar
-
     with Bar() as bar:
         task = bar.add_task("backtests", total=rows)
 
@@ -152,27 +139,16 @@ def _progress(rows: int) -> Iterator[Advance]:
 
 
 def _print(summary: Summary) -> None:
-    from rich.box import SIMPLE
-    from rich.table import Table
 
-    from quorum.console import Console
-    from quorum.formats import measured, short_labels
-    from quorum.research.matrix.outputs import shown_metrics
-    from quorum.research.matrix.summary import HOW_RANKED
-
-    console, metrics, best = Console(highlight=False), shown_metrics(summary), summary.ranking[:SHOWN]
-    console.print(summary.conclusion, summary.out_of_sample, sep="\n", style="bold", soft_wrap=True)
-    title = f"\nin hindsight, by {summary.matrix.rank_by}: first {len(best)} of {len(summary.ranking):,}"
-    table = Table("", title=title, box=SIMPLE, padding=(0, 1, 0, 0))
-    for name in (*short_labels(best[0].setting), *(metric.label for metric in metrics)):
-        table.add_column(name.replace(" ", "\n"), justify="right", overflow="fold")
+    metrics, best = shown_metrics(summary), summary.ranking[:SHOWN]
+    rows = []
     for rank, one in enumerate(best, start=1):
         figures = (measured(one.metrics.get(metric.name), metric.unit) for metric in metrics)
-        table.add_row(one.excluded or str(rank), *map(str, one.setting.values()), *figures)
-    console.print(table)
+        rows.append((one.excluded or str(rank), *map(str, one.setting.values()), *figures))
+    emphasize(summary.conclusion, summary.out_of_sample)
+    title = f"\nin hindsight, by {summary.matrix.rank_by}: first {len(best)} of {len(summary.ranking):,}"
+    print_table(("", *short_labels(best[0].setting), *(metric.label for metric in metrics)), rows, title)
     if any(one.excluded for one in summary.ranking):
-        console.print(HOW_RANKED, soft_wrap=True)
-    for sentence in summary.caveats:
-        console.print(sentence, style="bold yellow", soft_wrap=True)
-    for why, count in list(summary.failures.items())[:SHOWN]:
-        console.print(f"{count:,} failed: {why}", soft_wrap=True)
+        say(HOW_RANKED)
+    print_caveats(summary.caveats)
+    say(*(f"{count:,} failed: {why}" for why, count in list(summary.failures.items())[:SHOWN]))

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.cli.printing import say, tell
+from quorum.collector import gc_paused
 from quorum.interrupt import INTERRUPTED
+from quorum.output import print_json
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span
 
@@ -72,8 +76,6 @@ def replay(
         what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json, force=force)
         return
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
-    from quorum.collector import gc_paused
-
     with gc_paused():
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.settings import Settings
@@ -95,8 +97,7 @@ def replay(
     _check_engine(engine, settings)
     if out and not force:
         settings.check_replaceable(read)
-    if {"local": run_replay, "kafka": _rehearse, "journal": _replay_session}[engine](read, settings, as_json):
-        raise typer.Exit(INTERRUPTED)
+    {"local": run_replay, "kafka": _rehearse, "journal": _replay_session}[engine](read, settings, as_json)
 
 
 def _check_engine(engine: str, settings: Settings) -> None:
@@ -111,10 +112,8 @@ def _check_engine(engine: str, settings: Settings) -> None:
         raise BookError("--engine journal uses the session's own timing and answers; omit --speed and --verdicts")
 
 
-def _rehearse(book: Book, settings: Settings, as_json: bool) -> bool:
-    """Replay a book through Kafka and print the result. Return True if Ctrl-C interrupted it."""
-    import msgspec
-
+def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
+    """Replay a book through Kafka and print the result."""
     from quorum.cli.cluster import cluster
     from quorum.replay.progress import replay_progress
     from quorum.streams.rehearsal.run import rehearse
@@ -124,59 +123,59 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> bool:
     with stop_on_signal() as stopping, replay_progress() as on_progress:
         done = rehearse(kafka, book, settings, on_progress, stopping)
     if as_json:
-        sys.stdout.write(msgspec.json.encode(done).decode() + "\n")
+        print_json(done)
     else:
-        sys.stdout.write(
-            f"{done.journal_entries:,} events through Kafka, {done.derived_events:,} derived,"
-            f" log_sha256 {done.log_sha256}\n{settings.out}\n"
-        )
-    return stopping.is_set()
+        events = f"{done.journal_entries:,} events through Kafka, {done.derived_events:,} derived"
+        say(f"{events}, log_sha256 {done.log_sha256}", settings.out)
+    if stopping.is_set():
+        raise typer.Exit(INTERRUPTED)
 
 
-def _replay_session(book: Book, settings: Settings, as_json: bool) -> bool:
-    """Replay a live session from a lake and print the result. Return True if Ctrl-C interrupted it."""
+def _replay_session(book: Book, settings: Settings, as_json: bool) -> None:
+    """Replay a live session from a lake and print the result."""
     from quorum.replay.progress import replay_progress
     from quorum.streams.lake.session import Session
     from quorum.streams.shutdown import stop_on_signal
 
     with stop_on_signal() as stopping, replay_progress() as on_progress:
         summary = Session(book, settings).run(on_progress, stopping)
-    _print(summary, settings.out, settings.report, as_json)
-    return summary.interrupted
+    _report(summary, settings, as_json)
 
 
-def run_replay(book: Book, settings: Settings, as_json: bool = False) -> bool:
-    """Replay a book with a progress bar and print the result. Return True if Ctrl-C interrupted it."""
-    from quorum.collector import gc_paused
-
-    with gc_paused():
-        return _run_and_print(book, settings, as_json)
-
-
-def _run_and_print(book: Book, settings: Settings, as_json: bool) -> bool:
+@gc_paused()
+def run_replay(book: Book, settings: Settings, as_json: bool = False) -> None:
+    """Replay a book with a progress bar and print the result. Exits if Ctrl-C interrupted it."""
     from quorum.replay.progress import run_with_progress
     from quorum.replay.run import Run
 
     run = Run(book, settings)
-    for each in run.cautions():
-        sys.stderr.write(f"quorum: warning: {each}\n")
+    tell(*(f"warning: {each}" for each in run.cautions()))
     summary = run_with_progress(run)
-    _print(summary, settings.out, settings.report, as_json)
-    for each in run.unanswered:
-        sys.stderr.write(f"quorum: {each}\n")
-    return summary.interrupted
+    _report(summary, settings, as_json, run.unanswered)
 
 
-def _print(summary: Summary | Unlogged, out: Path, report: bool, as_json: bool) -> None:
+def _report(summary: Summary | Unlogged, settings: Settings, as_json: bool, remarks: Sequence[str] = ()) -> None:
     from quorum.cli.backtest.summary import print_summary
-    from quorum.reports.pages.results import Unlogged
 
     if as_json:
-        sys.stdout.write((out / "summary.json").read_text("utf-8"))
-        return
-    print_summary(summary)
-    has_report = report and not isinstance(summary, Unlogged)
-    sys.stdout.write(f"{out / 'report.html' if has_report else out / 'summary.json'}\n")
+        sys.stdout.write((settings.out / "summary.json").read_text("utf-8"))
+    else:
+        print_summary(summary)
+        say(settings.out / ("report.html" if settings.report and summary.log != "none" else "summary.json"))
+    tell(*remarks)
+    if summary.interrupted:
+        raise typer.Exit(INTERRUPTED)
+
+
+def completed(book: Book, settings: Settings) -> Summary | Unlogged:
+    """Replay a book for another command, with a progress bar. Exits if Ctrl-C interrupted it."""
+    from quorum.replay.progress import run_with_progress
+    from quorum.replay.run import Run
+
+    summary = run_with_progress(Run(book, settings))
+    if summary.interrupted:
+        raise typer.Exit(INTERRUPTED)
+    return summary
 
 
 def audit(
@@ -197,7 +196,6 @@ def audit(
 
     Example: quorum audit runs/rsi --code rsi.py
     """
-    from quorum.collector import gc_paused
     from quorum.connectors.store.protocol import place_of
     from quorum.replay.audit.run import audit as repeat
     from quorum.storage.rundir import open_run
@@ -206,13 +204,13 @@ def audit(
     with gc_paused():
         audited = repeat(root, None if archive is None else place_of(archive), code or ())
     market = f"{audited.market_events:,} market events and " if audited.market_events else ""
-    sys.stdout.write(
+    say(
         f"{run}: {audited.derived_events:,} derived events rebuilt from {market}{audited.journal_entries:,} journal"
-        " entries, every byte equal\n"
+        " entries, every byte equal"
     )
     for title, lines in (("proven", audited.proven), ("taken on trust", audited.trusted)):
         single_lines = (" ".join(line.splitlines()) for line in lines)  # an archive's name may span several lines
-        sys.stdout.write(f"{title}:\n" + "".join(f"  - {line}\n" for line in single_lines))
+        say(f"{title}:", *(f"  - {line}" for line in single_lines))
 
 
 def parse_speed(text: str) -> float | None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from rich.table import Table
+from collections.abc import Iterator
 
-from quorum.console import Console
+from quorum.cli.printing import emphasize, print_caveats, print_table, say
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.storage.log import NOT_AUDITABLE
 
@@ -22,59 +22,40 @@ FULLY_INVESTED_PCT = 100.0
 
 def print_summary(summary: Summary | Unlogged) -> None:
     """Print the key figures of a replay, its caveats and its speed."""
-    console = Console()
-    console.print(f"{summary.book}, {summary.start} to {summary.end}", highlight=False, soft_wrap=True)
+    say(f"{summary.book}, {summary.start} to {summary.end}")
     if isinstance(summary, Unlogged):
-        console.print(
-            f"equity {summary.start_equity:,.2f} to {summary.end_equity:,.2f} {summary.currency};"
-            f" {summary.orders:,} orders, {summary.fills:,} fills",
-            highlight=False,
-            soft_wrap=True,
-        )
+        equity = f"{summary.start_equity:,.2f} to {summary.end_equity:,.2f} {summary.currency}"
+        say(f"equity {equity}; {summary.orders:,} orders, {summary.fills:,} fills")
     else:
-        console.print(_table(summary))
+        print_table(("", "this book", "buy and hold"), _rows(summary))
     if totals := summary.derivatives:
         paid = f"{totals.funding_paid:,.2f} {summary.currency} in {totals.funding_payments:,} payments"
-        console.print(f"funding paid: {paid}; liquidations: {totals.liquidations:,}", highlight=False, soft_wrap=True)
+        say(f"funding paid: {paid}; liquidations: {totals.liquidations:,}")
     if summary.interrupted:
-        console.print("Partial: the run was interrupted.", style="bold")
+        emphasize("Partial: the run was interrupted.")
     if summary.decided_by:
-        console.print(summary.decided_by, highlight=False, markup=False, soft_wrap=True)
-    for caveat in summary.caveats:
-        console.print(caveat, style="bold yellow", highlight=False, markup=False, soft_wrap=True)
-    timing = summary.timing
-    digest = summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
-    console.print(
-        f"{summary.run['journal_entries']:,} events in {timing['replayed_s']} s"
-        f" ({timing['events_per_s']:,} events/s){digest}",
-        highlight=False,
-        soft_wrap=True,
-    )
+        say(summary.decided_by)
+    print_caveats(summary.caveats)
+    timing, digest = summary.timing, summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
+    speed = f"{timing['replayed_s']} s ({timing['events_per_s']:,} events/s)"
+    say(f"{summary.run['journal_entries']:,} events in {speed}{digest}")
     if "compiled_s" in timing:
-        console.print(
-            f"Compiling took another {timing['compiled_s']} s; later replays reuse the result.",
-            highlight=False,
-            soft_wrap=True,
-        )
+        say(f"Compiling took another {timing['compiled_s']} s; later replays reuse the result.")
     if summary.log != "full":
-        console.print(f"{NOT_AUDITABLE[summary.log].capitalize()}.", highlight=False, soft_wrap=True)
+        say(f"{NOT_AUDITABLE[summary.log].capitalize()}.")
 
 
-def _table(summary: Summary) -> Table:
-    table = Table()
-    table.add_column("")
-    table.add_column("this book", justify="right")
-    table.add_column("buy and hold", justify="right")
+def _rows(summary: Summary) -> Iterator[tuple[str, ...]]:
+    own = summary.metrics.get
     for name, label in SHOWN:
-        table.add_row(label, _number(summary.metrics.get(name)), _number(summary.buy_and_hold.get(name)))
-    exposure = (
-        "mean exposure % before it was idle" if summary.stopped and summary.stopped.idle_days else "mean exposure %"
-    )
-    table.add_row(exposure, _number(summary.metrics.get("gross_exposure_pct")), _number(FULLY_INVESTED_PCT))
-    for name in ("trades", "win_rate_pct", "profit_factor", "fees_paid"):
-        table.add_row(name.replace("_pct", " %").replace("_", " "), _number(summary.metrics.get(name)), "")
-    return table
+        yield label, figure(own(name)), figure(summary.buy_and_hold.get(name))
+    until = " before it was idle" if summary.stopped and summary.stopped.idle_days else ""
+    yield f"mean exposure %{until}", figure(own("gross_exposure_pct")), figure(FULLY_INVESTED_PCT)
+    yield "trades", figure(own("trades"), 0)
+    for name in ("win_rate_pct", "profit_factor", "fees_paid"):
+        yield name.replace("_pct", " %").replace("_", " "), figure(own(name))
 
 
-def _number(value: float | None) -> str:
-    return "-" if value is None else f"{value:,.2f}"
+def figure(value: float | None, decimals: int = 2) -> str:
+    """Format a metric in ASCII, so that it can be pasted into a calculation."""
+    return "-" if value is None else f"{value:,.{decimals}f}"

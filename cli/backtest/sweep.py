@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.cli.printing import emphasize, fail, print_caveats, print_table, say
 from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import check_not_varied, parse_vary
@@ -16,7 +16,7 @@ from quorum.storage.book.overrides import check_not_varied, parse_vary
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorum.reports.measures.outcome import Outcome, Setting
+    from quorum.reports.measures.outcome import Outcome
     from quorum.research.luck.verdict import Verdict
 
 SHOWN = 10
@@ -87,10 +87,9 @@ def sweep(
     folder = out or Path("runs") / f"{file.stem}-sweep"
     outcomes, verdict = run_sweep(data, file, settings, sources, folder, workers or BOOK_WORKERS)
     _print(outcomes, verdict)
-    sys.stdout.write(f"{folder / PAGE}\n")
+    say(folder / PAGE)
     if len(outcomes) < len(settings):
-        sys.stderr.write(f"quorum: interrupted; {len(outcomes)} of {len(settings)} settings are complete\n")
-        raise typer.Exit(INTERRUPTED)
+        fail(f"interrupted; {len(outcomes)} of {len(settings)} settings are complete", code=INTERRUPTED)
 
 
 def _is_matrix(file: Path) -> bool:
@@ -106,41 +105,25 @@ def _is_matrix(file: Path) -> bool:
 
 def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
     """Print the verdict, the best settings, the settings without effect, and the failures."""
-    from rich.box import SIMPLE
-    from rich.table import Table
-
-    from quorum.console import Console
+    from quorum.cli.backtest.summary import figure
     from quorum.formats import short_labels
     from quorum.reports.measures.outcome import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
-    title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else None
-    table = Table(title=title, box=SIMPLE, padding=(0, 1, 0, 0))
-    places = list(outcomes[0].setting) if outcomes else []
-    for place, label in zip(places, short_labels(places), strict=True):
-        words = label.split()  # headings wrap between words
-        widest = max(map(len, (*words, *(str(outcome.setting[place]) for outcome in best))), default=0)
-        table.add_column(label, justify="right", min_width=widest)
-    for name in ("return %", "drawdown %", "Sharpe", "orders", "stopped"):
-        table.add_column(name, justify="right", no_wrap=True)
-    for outcome in best:
-        table.add_row(*_row(outcome.setting, outcome))
-    console = Console()
-    console.print(verdict.sentence, style="bold", highlight=False, soft_wrap=True)
-    console.print(table)
-    if not all(outcome.traded_to_the_end for outcome in best):
-        console.print(HOW_RANKED, highlight=False, soft_wrap=True)
-    for sentence in (*verdict.caveats, *sweep_caveats(outcomes)):
-        console.print(sentence, style="bold yellow", highlight=False, soft_wrap=True)
-    for failure in sorted({outcome.failure for outcome in outcomes if outcome.failure}):
-        console.print(f"failed: {failure}", highlight=False)
-
-
-def _row(setting: Setting, outcome: Outcome) -> list[str]:
-    measures = [outcome.metrics.get(name) for name in COLUMNS]
-    return [
-        *map(str, setting.values()),
-        *("-" if value is None else f"{value:,.2f}" for value in measures),
-        f"{outcome.orders:,}",
-        outcome.stopped.at[:10] if outcome.stopped else "no" if outcome.fills else "no trade",
-    ]
+    labels = short_labels(outcomes[0].setting if outcomes else ())
+    rows = (
+        (
+            *map(str, each.setting.values()),
+            *(figure(each.metrics.get(name)) for name in COLUMNS),
+            f"{each.orders:,}",
+            each.stopped.at[:10] if each.stopped else "no" if each.fills else "no trade",
+        )
+        for each in best
+    )
+    emphasize(verdict.sentence)
+    title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else ""
+    print_table((*labels, "return %", "drawdown %", "Sharpe", "orders", "stopped"), rows, title)
+    if not all(each.traded_to_the_end for each in best):
+        say(HOW_RANKED)
+    print_caveats((*verdict.caveats, *sweep_caveats(outcomes)))
+    say(*sorted({f"failed: {each.failure}" for each in outcomes if each.failure}))

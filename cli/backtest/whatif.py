@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import typer
 from msgspec.structs import replace
 
 from quorum.cli.backtest.compare import print_comparison
+from quorum.cli.backtest.replay import completed
+from quorum.cli.options import one_of
+from quorum.cli.printing import say
 from quorum.collector import gc_paused
 from quorum.connectors.files.code import read_code
 from quorum.connectors.store.protocol import place_of
-from quorum.interrupt import INTERRUPTED
 from quorum.output import print_json
-from quorum.replay.difference.changes import Change, changed_book, one_of
+from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
-from quorum.replay.progress import run_with_progress
-from quorum.replay.run import Run
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -46,18 +44,17 @@ def what_if(
         inputs = same_inputs(original, out or Path(scratch), place_of(archive) if archive else None)
         if not force:
             inputs.check_replaceable(book)
-        if run_with_progress(Run(book, replace(inputs, report=out is not None))).interrupted:
-            raise typer.Exit(INTERRUPTED)
+        completed(book, replace(inputs, report=out is not None))
         compared, answers = compare_runs(run, inputs.out).page(), answers_of(Finished.read(inputs.out))
     if as_json:
         print_json({"answers": answers, "comparison": compared})
         return
-    sys.stdout.write(f"A: {run}\nB: {out or 'the what-if; --out FOLDER keeps it'}\n")
+    say(f"A: {run}\nB: {out or 'the what-if; --out FOLDER keeps it'}")
     print_comparison(compared)
     for each in answers:
-        sys.stdout.write(
+        say(
             f"{each.model}: recorded answers cover {each.recorded_pct:g} % of {each.questions:,} questions;"
-            f" {each.computed:,} computed, {each.unanswered:,} unanswered\n"
+            f" {each.computed:,} computed, {each.unanswered:,} unanswered"
         )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from quorum.cli.options import AsJson, Overrides, refuse_options
+from quorum.cli.printing import say
 from quorum.schemas.errors import ArchiveError, DivergedError
 
 if TYPE_CHECKING:
@@ -94,16 +94,9 @@ def _write(found: msgspec.Struct, as_json: bool, lines: Iterator[str]) -> None:
     from quorum.streams.monitoring.logs import printable
 
     if as_json:
-        sys.stdout.write(encode(found).decode() + "\n")
-        return
-    for line in lines:
-        sys.stdout.write(printable(line.replace(NARROW, " ")) + "\n")
-
-
-def _run(run: Path) -> Path:
-    from quorum.storage.rundir import open_run
-
-    return open_run(run).root
+        say(encode(found).decode())
+    else:
+        say(*(printable(line.replace(NARROW, " ")) for line in lines))
 
 
 def _place(
@@ -112,13 +105,14 @@ def _place(
     """Return the source to search for an id, and the archives to search for the events that a verdict cites."""
     from quorum.connectors.store.protocol import place_of
     from quorum.reports.explain.finding import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
+    from quorum.storage.rundir import open_run
 
     if (run is not None) + bool(lake) + live != 1:
         raise ArchiveError("an id needs exactly one of --run, --lake and --live; for a live book, write live:NAME")
     places: list[Finder]
     archives = [place_of(archive)] if archive else []
     if run is not None:
-        places = [RunFinder(_run(run))]
+        places = [RunFinder(open_run(run).root)]
         archives = archives or _replayed(run)
     elif lake:
         places = [LakeFinder(lake)]

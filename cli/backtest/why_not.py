@@ -7,8 +7,6 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import typer
-
 from quorum.formats import moment
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.timeline.reading import read_timeline
@@ -44,9 +42,7 @@ def answer(
 
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
-    from quorum.interrupt import INTERRUPTED
-    from quorum.replay.progress import run_with_progress
-    from quorum.replay.run import Run
+    from quorum.cli.backtest.replay import completed
     from quorum.replay.settings import Settings
     from quorum.storage.book.files import archive_of, load_book
 
@@ -56,9 +52,7 @@ def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: 
     with TemporaryDirectory(prefix="quorum-why-not-") as scratch:
         out = Path(scratch) / "run"
         end_ns = None if at is None else at + 7 * NS_PER_DAY  # the log must reach `at` even over a long weekend
-        settings = Settings(archive=archive_of(book, path, archive), out=out, end_ns=end_ns, report=False)
-        if run_with_progress(Run(book, settings)).interrupted:
-            raise typer.Exit(INTERRUPTED)
+        completed(book, Settings(archive=archive_of(book, path, archive), out=out, end_ns=end_ns, report=False))
         timeline = read_timeline(out)
     timeline.caveats.append(f"This is a backtest of {path}. For the live book, run `quorum why {book.name}`.")
     return timeline

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from quorum.cli.options import refuse_options
+from quorum.cli.printing import say, tell
 
 
 def new(
@@ -60,11 +60,11 @@ def new(
     instruments = build_book(parse_yaml(text), book).instruments if rule else ()
     files = {book: text} if full else shortened(book, text)
     write_book(files, force=force)
-    sys.stdout.writelines(f"{path}\n" for path in files)
+    say(*(f"{path}" for path in files))
     if not all(each.shortable for each in instruments):
-        sys.stderr.write(
-            "quorum: spot is not shorted, because a replay charges nothing for borrowing: if the rule wants a short"
-            f" position, the book stays flat. To allow shorts, set `shortable: true` in {list(files)[-1]}.\n"
+        tell(
+            "spot is not shorted, because a replay charges nothing for borrowing: if the rule wants a short"
+            f" position, the book stays flat. To allow shorts, set `shortable: true` in {list(files)[-1]}."
         )
 
 

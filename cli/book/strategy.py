@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from quorum.cli.options import Archive, Overrides
+from quorum.cli.options import Archive, Overrides, one_of
+from quorum.cli.printing import say
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -25,19 +26,18 @@ commands = typer.Typer(
 
 
 def write_strategy(file: Path, template: str, *, force: bool) -> None:
-    """Start a strategy file as a copy of a rule that comes with Quorum. Raises BookError."""
+    """Start a strategy file as a copy of a rule that comes with Quorum. Raises QuorumError."""
     from quorum.strategies.library import library
 
-    if template not in library():
-        raise BookError(f"--rule {template}: no such rule; choose one of {', '.join(library())}")
+    source = library()[one_of(library(), template, "rule")].source
     try:
         with file.open("w" if force else "x", encoding="utf-8") as written:
-            written.write(library()[template].source)
+            written.write(source)
     except FileExistsError:
         raise BookError(f"{file}: already exists; choose another name, or overwrite it with --force") from None
-    sys.stdout.write(
+    say(
         f"Wrote {file}. Try it with `quorum strategy check {file}`, and name it in a book:\n\n"
-        f"    strategy: {{rule: {file.name}}}\n"
+        f"    strategy: {{rule: {file.name}}}"
     )
 
 
@@ -65,7 +65,7 @@ def list_() -> None:
             parameters = ", ".join(_parameter(name, each.defaults.get(name)) for name in each.parameters)
             lines += [f"  {name}({parameters})", _summary(each.function.__doc__)]
     lines += ["", f"Also: {', '.join(name for name, each in offered.items() if not isinstance(each, Definition))}"]
-    sys.stdout.write("\n".join(lines) + "\n")
+    say(*lines)
 
 
 def _summary(docstring: object) -> str:
@@ -124,7 +124,7 @@ def check(
         heading += f"  {'purity':<13} not checked: a @model is ordinary Python, and may do whatever you may\n"
     files = " or ".join(dict.fromkeys(each.file for each in (code, book.risk.code) if each))
     for line in confined(partial(check_book, book, code, market, texts), files, within_s):
-        sys.stdout.write(f"{heading}  {line}\n")
+        say(f"{heading}  {line}")
         sys.stdout.flush()
         heading = ""
 
@@ -162,4 +162,4 @@ def trust(files: Annotated[list[Path], typer.Argument(help="Python files that yo
 
     for code in [read_code(file) for file in files]:
         store.trust(code)
-        sys.stdout.write(f"{code} is trusted in {store.trust_folder()}\n")
+        say(f"{code} is trusted in {store.trust_folder()}")

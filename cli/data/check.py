@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from quorum.cli.printing import emphasize, fail, print_table, say
+from quorum.output import print_json
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
@@ -19,7 +21,6 @@ if TYPE_CHECKING:
     from quorum.connectors.inspection.checking import Found, Overlap, SeriesFound
     from quorum.connectors.inspection.coverage import Cells, Covered
 
-WRONG = 1
 MAX_SERIES = 20
 """Above this number of series, those without findings are only counted."""
 OUTLIERS = (
@@ -60,8 +61,6 @@ def check(
       quorum data check archive --html coverage.html
       quorum data check s3://lake/archive --strict --json
     """
-    import msgspec
-
     from quorum.connectors.inspection.checking import check_archive
 
     found = _read(archive, "checking", check_archive)
@@ -70,11 +69,11 @@ def check(
     elif not as_json:
         _print_map(archive)
     if as_json:
-        sys.stdout.write(msgspec.json.encode(found).decode() + "\n")
+        print_json(found)
     else:
         _print_found(found)
     if strict and found.wrong:
-        raise typer.Exit(WRONG)
+        fail()
 
 
 def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: ANN401 - the result of `read`
@@ -88,37 +87,30 @@ def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: AN
 
 
 def _print_found(found: Found) -> None:
-    from rich.table import Table
+    from rich.text import Text
 
     from quorum.connectors.inspection.coverage import series_name
-    from quorum.console import Console
 
-    console = Console()
-    table = Table("series", "rows", "found")
+    rows: list[tuple[str | Text, ...]] = []
     for all_of in found.together:
         name = f"{series_name(all_of.key, all_of.kind, all_of.interval_ns)}\n{all_of.sources:,} sources together"
-        lines = "\n".join(_gap_lines(all_of.gaps)) or "no gaps"
-        table.add_row(name, "", lines, style="yellow" if all_of.gaps.holes else "", end_section=True)
+        gaps = Text(f"gaps: {describe_gaps(all_of.gaps)}", "yellow") if all_of.gaps.holes else "no gaps"
+        rows += [(name, "", gaps), ()]
     shown = [series for series in found.series if len(found.series) <= MAX_SERIES or any(_lines(series))]
     for series in shown:
         name = f"{series_name(series.key, series.kind, series.interval_ns)}\n{series.source}"
-        rows = f"{series.rows:,}\n{series.first[:16]}\n{series.last[:16]}"
-        lines = "\n".join(_lines(series)) or "no findings"
-        table.add_row(name, rows, lines, style="yellow" if series.wrong else "", end_section=True)
-    if table.row_count:
-        console.print(table)
+        findings = Text("\n".join(_lines(series)) or "no findings", "yellow" if series.wrong else "")
+        rows += [(name, f"{series.rows:,}\n{series.first[:16]}\n{series.last[:16]}", findings), ()]
+    if rows:
+        print_table(("series", "rows", "found"), rows[:-1])
     if len(shown) < len(found.series):
-        console.print(f"{len(found.series) - len(shown):,} more sources without findings")
-    for line in (f"{each.file}: {each.fault}" for each in found.files):
-        console.print(line, style="yellow", markup=False, highlight=False, soft_wrap=True)
-    for each in found.overlaps:
-        console.print(_agreement(each), markup=False, highlight=False, soft_wrap=True)
-    for line in mixed_lengths((each.key, each.interval_ns) for each in found.series if each.interval_ns):
-        console.print(line, markup=False, highlight=False, soft_wrap=True)
-    console.print(OUTLIERS, style="dim", highlight=False, soft_wrap=True)
+        say(f"{len(found.series) - len(shown):,} more sources without findings")
+    emphasize(*(f"{each.file}: {each.fault}" for each in found.files), style="yellow")
+    say(*map(_agreement, found.overlaps))
+    say(*mixed_lengths((each.key, each.interval_ns) for each in found.series if each.interval_ns))
+    emphasize(OUTLIERS, style="dim")
     listed = ", ".join(_problems(found))
-    verdict = f"Found: {listed}. A replay uses the archive as it is." if found.wrong else "No faults found."
-    console.print(verdict, highlight=False, soft_wrap=True)
+    say(f"Found: {listed}. A replay uses the archive as it is." if found.wrong else "No faults found.")
 
 
 def _problems(found: Found) -> Iterator[str]:
@@ -137,8 +129,8 @@ def _problems(found: Found) -> Iterator[str]:
 
 def _lines(series: SeriesFound) -> Iterator[str]:
     """Yield one line per finding in a series."""
-    if series.gaps:
-        yield from _gap_lines(series.gaps)
+    if series.gaps and series.gaps.holes:
+        yield f"gaps: {describe_gaps(series.gaps)}"
     if series.doubles:
         yield f"duplicates: {series.doubles:,} rows have the ID of another row"
     if series.early:
@@ -170,10 +162,10 @@ def mixed_lengths(bars: Iterable[tuple[str, int]]) -> Iterator[str]:
             yield f"{key} has bars of {listed}: a book's indicators use only those of features.bar_s, its fills use all"
 
 
-def _gap_lines(gaps: Gaps) -> Iterator[str]:
-    if gaps.holes:
-        yield f"gaps: {gaps.missing:,} {gaps.unit} missing in {gaps.holes:,} gaps"
-        yield f"  longest {gaps.longest:,}, after {gaps.longest_at}"
+def describe_gaps(gaps: Gaps) -> str:
+    """Describe the rows that are missing from a series."""
+    longest = f"; longest {gaps.longest:,}, after {gaps.longest_at}" if gaps.holes else ""
+    return f"{gaps.missing:,} {gaps.unit} missing in {gaps.holes:,} gaps{longest}"
 
 
 def _agreement(each: Overlap) -> str:
@@ -207,7 +199,7 @@ def _print_map(archive: str) -> None:
     try:
         found: list[Covered] = _read(archive, "mapping", coverage)
     except ArchiveError as error:
-        console.print(f"No map: {error}", highlight=False, soft_wrap=True)
+        say(f"No map: {error}")
         return
     if not found:
         return

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.interrupt import INTERRUPTED
+from quorum.cli.data.check import describe_gaps
+from quorum.cli.printing import interruptible, print_table
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
@@ -83,13 +84,10 @@ def download(
     if request.since_ns >= request.until_ns:
         raise ArchiveError(f"--since {since}: must be before the end ({until or 'a minute ago'})")
     store = open_store(into)
-    try:
-        with fetch_progress(request.instrument, request.until_ns - request.since_ns) as progress:
-            outcome = asyncio.run(_fetch(request, store, progress))
-    except KeyboardInterrupt:
-        sys.stderr.write(f"quorum: interrupted; finished periods are in {into}; repeat the command to resume\n")
-        raise typer.Exit(INTERRUPTED) from None
-    _print(outcome, request, into)
+    left = f"finished periods are in {into}; repeat the command to resume"
+    with interruptible(left), fetch_progress(request.instrument, request.until_ns - request.since_ns) as progress:
+        outcome = asyncio.run(_fetch(request, store, progress))
+    print_table((), _rows(outcome, request, into), f"{request.instrument}: {request.kind}")
 
 
 async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> Outcome:
@@ -106,30 +104,18 @@ async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> 
         return await backfill(venue, store, request, progress)
 
 
-def _print(outcome: Outcome, request: BackfillRequest, into: str) -> None:
-    from rich.table import Table
-
+def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:
     from quorum.connectors.backfill.spans import merged
     from quorum.connectors.importers.report import utc
-    from quorum.console import Console
 
-    table = Table(title=f"{request.instrument}: {request.kind}", title_justify="left", show_header=False)
-
-    def row(label: str, value: str) -> None:
-        table.add_row(label, value)
-
-    row("requested", f"{utc(request.since_ns)} to {utc(request.until_ns)}")
+    yield "requested", f"{utc(request.since_ns)} to {utc(request.until_ns)}"
     if outcome.begins_ns > request.since_ns:
-        row("not available", f"{request.exchange} has nothing before {utc(outcome.begins_ns)}")
+        yield "not available", f"{request.exchange} has nothing before {utc(outcome.begins_ns)}"
     for lo, hi in merged(outcome.fetched):
-        row("fetched", f"{utc(lo)} to {utc(hi)}")
-    row(
-        "rows",
-        f"{outcome.rows:,} new, in {outcome.files:,} files of {into}" if outcome.fetched else "nothing new to fetch",
-    )
+        yield "fetched", f"{utc(lo)} to {utc(hi)}"
+    written = f"{outcome.rows:,} new, in {outcome.files:,} files of {into}"
+    yield "rows", written if outcome.fetched else "nothing new to fetch"
     for reason, dropped in outcome.dropped.items():
-        row("dropped", f"{dropped.rows:,}: {reason} ({dropped.example})")
-    if gaps := outcome.gaps:
-        longest = f"; longest {gaps.longest:,}, after {gaps.longest_at}" if gaps.holes else ""
-        row("gaps", f"{gaps.missing:,} {gaps.unit} missing in {gaps.holes:,} gaps{longest}")
-    Console(soft_wrap=True).print(table)
+        yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
+    if outcome.gaps:
+        yield "gaps", describe_gaps(outcome.gaps)

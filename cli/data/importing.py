@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -12,15 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.interrupt import INTERRUPTED
+from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
+from quorum.cli.options import pairs
+from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
-    from rich.table import Table
-
     from quorum.connectors.importers.report import Report
     from quorum.connectors.importers.settings import Settings
-    from quorum.console import Console
 
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
@@ -111,6 +109,7 @@ def import_(
     from quorum.connectors.importers.settings import Settings, parse_interval
     from quorum.storage.span import parse_time
 
+    mapped = pairs("--map", maps, "OURS=THEIRS, as in --map close=Close")
     settings = Settings(
         kind=kind,
         form=form,
@@ -118,7 +117,7 @@ def import_(
         key=key,
         source=source,
         symbol=symbol,
-        mapping=_mapping(maps or []),
+        mapping={ours.strip(): theirs for ours, theirs in mapped.items()},
         columns=tuple(columns.split(",")) if columns else (),
         time_unit=time_unit,
         time_format=time_format,
@@ -141,33 +140,26 @@ def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, as_
     import msgspec
 
     from quorum.connectors.importers.run import import_files
-    from quorum.console import Console
 
-    console = Console(soft_wrap=True)
     files = _files(paths)
     reports: list[Report] = []
-    try:
-        with _progress(files) as progress:
-            for report in import_files(files, into, settings, dry=dry, progress=progress):
-                reports.append(report)
-                if as_json:
-                    sys.stdout.write(msgspec.json.encode(report).decode() + "\n")
-                elif len(files) > MAX_TABLES or not report.rows_read:
-                    console.print(_line(report), highlight=False)
-                else:
-                    console.print(_table(report))
-                    _print_fate(console, report, into, dry=dry)
-                if report.rows_read and not report.rows_kept and not report.rows_outside:
-                    raise ArchiveError(f"{report.source}: contains no valid rows; nothing was written")
-    except KeyboardInterrupt:
-        sys.stderr.write("quorum: interrupted; files reported above are completely imported\n")
-        raise typer.Exit(INTERRUPTED) from None
-    for warning in (*_warnings(reports), *_mixed_lengths(reports, into)):
-        sys.stderr.write(f"quorum: warning: {warning}\n")
+    with interruptible("files reported above are completely imported"), _progress(files) as progress:
+        for report in import_files(files, into, settings, dry=dry, progress=progress):
+            reports.append(report)
+            if as_json:
+                say(msgspec.json.encode(report).decode())
+            elif len(files) > MAX_TABLES or not report.rows_read:
+                say(_line(report))
+            else:
+                print_table((), _rows(report), f"{report.source}: {report.kind}")
+                say(_fate(report, into, dry=dry))
+            if report.rows_read and not report.rows_kept and not report.rows_outside:
+                raise ArchiveError(f"{report.source}: contains no valid rows; nothing was written")
+    tell(*(f"warning: {each}" for each in (*_warnings(reports), *_mixed_lengths(reports, into))))
     if len(files) > MAX_TABLES and not as_json:
         for note, count in Counter(note for report in reports for note in report.notes).most_common(2 * MAX_NAMED):
-            console.print(f"note on {count:,} of the files: {note}", highlight=False)
-        console.print(_sum(reports, into, dry=dry), highlight=False)
+            say(f"note on {count:,} of the files: {note}")
+        say(_sum(reports, into, dry=dry))
 
 
 def _files(paths: list[Path]) -> list[Path]:
@@ -182,7 +174,7 @@ def _files(paths: list[Path]) -> list[Path]:
         found, others = files_below(path)
         files += found
         if others:
-            sys.stderr.write(f"quorum: {path}: skipped by name: {_shortened([str(each) for each in others])}\n")
+            tell(f"{path}: skipped by name: {_shortened([str(each) for each in others])}")
     return files
 
 
@@ -209,7 +201,6 @@ def _warnings(reports: list[Report]) -> Iterator[str]:
 
 def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
     """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
-    from quorum.cli.data.check import mixed_lengths
     from quorum.connectors.importers.earlier import PreviousImports
 
     keys = {key for report in reports if report.kind == "bars" and report.files for key in report.keys}
@@ -219,16 +210,6 @@ def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
 
 def _shortened(names: list[str]) -> str:
     return ", ".join(names[:MAX_NAMED]) + (f" and {len(names) - MAX_NAMED:,} more" if len(names) > MAX_NAMED else "")
-
-
-def _mapping(maps: list[str]) -> dict[str, str]:
-    mapping = {}
-    for text in maps:
-        column, equals, source_column = text.partition("=")
-        if not (column and equals and source_column):
-            raise ArchiveError(f"--map {text}: write OURS=THEIRS, as in --map close=Close")
-        mapping[column.strip()] = source_column
-    return mapping
 
 
 def _skew(text: str) -> int | Literal["auto"]:
@@ -276,29 +257,13 @@ def _sum(reports: list[Report], into: Path, *, dry: bool) -> str:
     return f"{len(reports):,} sources: {imported:,} rows kept, {dropped:,} dropped; {where}"
 
 
-def _print_fate(console: Console, report: Report, into: Path, *, dry: bool) -> None:
-    if dry:
-        message = "checked only: nothing was written"
-    elif not report.rows_kept:
-        message = "no rows were kept: nothing was written"
-    else:
-        message = f"{report.files:,} {'file' if report.files == 1 else 'files'} in {into}"
-    console.print(message, highlight=False)
+def _fate(report: Report, into: Path, *, dry: bool) -> str:
+    if dry or not report.rows_kept:
+        return f"{'checked only' if dry else 'no rows were kept'}: nothing was written"
+    return f"{report.files:,} {'file' if report.files == 1 else 'files'} in {into}"
 
 
-def _table(report: Report) -> Table:
-    """Return a report as a table."""
-    from rich.table import Table
-
-    table = Table(title=f"{report.source}: {report.kind}", title_justify="left", show_header=False)
-    for label, value in _lines(report):
-        table.add_row(label, value)
-    return table
-
-
-def _lines(report: Report) -> Iterator[tuple[str, str]]:
-    from quorum.cli.data.check import describe_spikes
-
+def _rows(report: Report) -> Iterator[tuple[str, str]]:
     yield "keys", ", ".join(report.keys)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
     yield "rows", f"{report.rows_read:,} read, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}"
@@ -307,18 +272,12 @@ def _lines(report: Report) -> Iterator[tuple[str, str]]:
     yield "span", f"{report.first} to {report.last}"
     if report.out_of_order:
         yield "out of order", f"{report.out_of_order:,} rows were not in time order and have been sorted"
-    if gaps := report.gaps:
-        longest = f"; longest {gaps.longest:,}, after {gaps.longest_at}" if gaps.holes else ""
-        yield "gaps", f"{gaps.missing:,} {gaps.unit} missing in {gaps.holes:,} gaps{longest}"
+    if report.gaps:
+        yield "gaps", describe_gaps(report.gaps)
     yield "longest pause", f"{report.longest_pause_s:,.3f} s, after {report.longest_pause_at}"
     if outliers := report.outliers:
-        yield (
-            "outliers",
-            (
-                f"{outliers.rows:,} moves beyond 10 robust sigmas ({outliers.sigma_pct:g} % each), kept;"
-                f" largest {outliers.largest_pct:+g} % at {outliers.largest_at}"
-            ),
-        )
+        moves = f"{outliers.rows:,} moves beyond 10 robust sigmas ({outliers.sigma_pct:g} % each), kept"
+        yield "outliers", f"{moves}; largest {outliers.largest_pct:+g} % at {outliers.largest_at}"
         if outliers.spikes:
             yield "spikes", describe_spikes(outliers)
     if report.clock_skew_ms:

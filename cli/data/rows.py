@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import json
-from collections.abc import Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -12,12 +11,10 @@ from typing import IO, Any, Literal
 
 import pyarrow as pa
 import pyarrow.parquet as pq
-from rich.table import Table
-from rich.text import Text
 
+from quorum.cli.printing import print_table
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.query.database import Answer
-from quorum.console import Console
 from quorum.output import data_output
 from quorum.schemas.errors import ArchiveError
 
@@ -44,20 +41,11 @@ def write(answer: Answer, form: Literal["table", "csv", "json", "parquet"], out:
 
 
 def _table(answer: Answer, stream: IO[str], limit: int) -> None:
-    table = Table()
     rows = list(answer.first(limit + 1))
-    for index, name in enumerate(answer.names):
-        numbers = all(isinstance(row[index], (int, float, Decimal)) or row[index] is None for row in rows)
-        table.add_column(Text(name), justify="right" if rows and numbers else "left")
-    for row in rows[:limit]:
-        table.add_row(*(Text(_cell(value)) for value in row))
-    console = Console(file=stream)
-    if not console.is_terminal:
-        console = Console(file=stream, width=10_000)
-    console.print(table)
+    print_table(answer.names, (list(map(_cell, row)) for row in rows[:limit]), file=stream)
     more = "; there are more: use --limit N, or --format csv for all" if len(rows) > limit else ""
     shown = min(len(rows), limit)
-    console.print(f"{shown:,} row{'' if shown == 1 else 's'}{more}", highlight=False)
+    stream.write(f"{shown:,} row{'' if shown == 1 else 's'}{more}\n")
 
 
 def _cell(value: object) -> str:
@@ -110,6 +98,3 @@ def _json_value(value: object) -> Any:  # noqa: ANN401 - any JSON value
     if isinstance(value, (str, int, float, bool)) or value is None:
         return value
     return str(_plain(value)) if isinstance(value, (Decimal, date)) else str(value)
-
-
-__all__: Sequence[str] = ["write"]

@@ -7,7 +7,7 @@ import sys
 import zlib
 from collections import Counter
 from collections.abc import Iterator
-from difflib import get_close_matches
+from functools import cache
 from io import BufferedReader
 from pathlib import Path
 from time import time_ns
@@ -15,11 +15,11 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.options import refuse_options
+from quorum.cli.options import one_of, refuse_options
+from quorum.cli.printing import fail, print_columns, say
 from quorum.output import json_text
 from quorum.schemas.errors import ArchiveError, QuorumError, RefusedError
 
-FAILED = 1
 SHOWN_REFUSALS = 50
 """Maximum number of refusals printed; the rest are counted."""
 
@@ -55,58 +55,44 @@ def schema(
     if validate is not None:
         _validate(validate)
     elif event:
-        _show(event)
+        sys.stdout.write(_schemas()[one_of(_schemas(), event, "event")])
     else:
         from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
 
-        sys.stdout.writelines(f"{kind.__name__:28}topic {TOPIC_OF[kind]}\n" for kind in EVENT_TYPES)
+        print_columns((kind.__name__, f"topic {TOPIC_OF[kind]}") for kind in EVENT_TYPES)
 
 
 def _export(out: Path, *, check: bool) -> None:
-    expected = _documents()
     schemas = out / "schemas"
-    outdated = [out / name for name, text in expected.items() if _text_of(out / name) != text]
-    surplus = [path for path in sorted(schemas.glob("*.json")) if f"schemas/{path.name}" not in expected]
+    expected = {schemas / f"{name}.json": text for name, text in _schemas().items()}
+    outdated = [path for path, text in expected.items() if not path.is_file() or path.read_text("utf-8") != text]
+    surplus = [path for path in sorted(schemas.glob("*.json")) if path not in expected]
     if check:
-        for path in (*outdated, *surplus):
-            sys.stderr.write(f"quorum: {path} is out of date; run `quorum data schema --out {out}`\n")
         if outdated or surplus:
-            raise typer.Exit(FAILED)
-        sys.stdout.write(f"{out}: {len(expected)} files are up to date\n")
+            fail(*(f"{path} is out of date; run `quorum data schema --out {out}`" for path in (*outdated, *surplus)))
+        say(f"{out}: {len(expected)} files are up to date")
         return
     try:
         schemas.mkdir(parents=True, exist_ok=True)
         for path in outdated:
-            path.write_text(expected[path.relative_to(out).as_posix()], encoding="utf-8")
+            path.write_text(expected[path], encoding="utf-8")
         for path in surplus:
             path.unlink()
     except OSError as error:
         raise ArchiveError(f"{out} cannot be written: {error.strerror}") from None
-    sys.stdout.write(f"{out}: {len(outdated)} of {len(expected)} files written, {len(surplus)} removed\n")
-
-
-def _show(event: str) -> None:
-    from quorum.connectors.files.docstrings import event_docs
-    from quorum.schemas.jsonschema import schema_of
-    from quorum.schemas.topics import EVENT_TYPES
-
-    kinds = {kind.__name__: kind for kind in EVENT_TYPES}
-    if event not in kinds:
-        close = get_close_matches(event, kinds, n=1, cutoff=0.5)
-        hint = f"did you mean {close[0]}?" if close else f"the events are {', '.join(kinds)}"
-        raise QuorumError(f"there is no event {event!r}; {hint}")
-    sys.stdout.write(json_text(schema_of(kinds[event], event_docs())))
+    say(f"{out}: {len(outdated)} of {len(expected)} files written, {len(surplus)} removed")
 
 
 def _validate(file: Path) -> None:
     from quorum.schemas.checks import check as check_event
     from quorum.schemas.codec import decode
+    from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
 
-    counts: Counter[str] = Counter()
+    counts: Counter[type] = Counter()
     refused = 0
     now = time_ns()
     try:
-        with _opened(file) as lines:
+        with gzip.open(file, "rb") if file.suffix == ".gz" else file.open("rb") as lines:
             for number, line in enumerate(_lines(lines), 1):
                 try:
                     event = decode(line)
@@ -116,27 +102,15 @@ def _validate(file: Path) -> None:
                     if refused <= SHOWN_REFUSALS:
                         sys.stderr.write(f"{file}:{number}: {error}\n")
                 else:
-                    counts[type(event).__name__] += 1
+                    counts[type(event)] += 1
     except (OSError, EOFError, zlib.error) as error:
         raise ArchiveError(f"{file} cannot be read: {error}") from None
     if refused > SHOWN_REFUSALS:
         sys.stderr.write(f"{file}: {refused - SHOWN_REFUSALS:,} more refusals\n")
-    _print_counts(file, counts, refused)
+    say(*(f"{counts[kind]:>12,}  {kind.__name__} (topic {TOPIC_OF[kind]})" for kind in EVENT_TYPES if counts[kind]))
+    say(f"{file}: {counts.total():,} events are valid, {refused:,} are refused")
     if refused:
-        raise typer.Exit(FAILED)
-
-
-def _print_counts(file: Path, counts: Counter[str], refused: int) -> None:
-    from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
-
-    for kind in EVENT_TYPES:
-        if counts[kind.__name__]:
-            sys.stdout.write(f"{counts[kind.__name__]:>12,}  {kind.__name__} (topic {TOPIC_OF[kind]})\n")
-    sys.stdout.write(f"{file}: {counts.total():,} events are valid, {refused:,} are refused\n")
-
-
-def _opened(file: Path) -> gzip.GzipFile | BufferedReader:
-    return gzip.open(file, "rb") if file.suffix == ".gz" else file.open("rb")
+        fail()
 
 
 def _lines(stream: gzip.GzipFile | BufferedReader) -> Iterator[bytes]:
@@ -150,15 +124,12 @@ def _lines(stream: gzip.GzipFile | BufferedReader) -> Iterator[bytes]:
         yield line.removesuffix(b"\n").removesuffix(b"\r")
 
 
-def _documents() -> dict[str, str]:
-    """Return the text of each exported file, by its path relative to the output folder."""
+@cache
+def _schemas() -> dict[str, str]:
+    """Return the JSON Schema of each event, by its name."""
     from quorum.connectors.files.docstrings import event_docs
     from quorum.schemas.jsonschema import schema_of
     from quorum.schemas.topics import EVENT_TYPES
 
     docs = event_docs()
-    return {f"schemas/{kind.__name__}.json": json_text(schema_of(kind, docs)) for kind in EVENT_TYPES}
-
-
-def _text_of(path: Path) -> str | None:
-    return path.read_text(encoding="utf-8") if path.is_file() else None
+    return {kind.__name__: json_text(schema_of(kind, docs)) for kind in EVENT_TYPES}

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import sys
-from difflib import get_close_matches
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import typer
 
-from quorum.interrupt import INTERRUPTED
+from quorum.cli.options import one_of
+from quorum.cli.printing import interruptible, print_columns
 from quorum.schemas.errors import QueryError
-
-if TYPE_CHECKING:
-    from quorum.connectors.query.database import Database
 
 
 def sql(
@@ -40,38 +37,20 @@ def sql(
     from quorum.connectors.query.worked import WORKED
 
     if query == "list":
-        for name, worked in WORKED.items():
-            sys.stdout.write(f"{name:<10} {worked.about}\n")
+        print_columns((name, worked.about) for name, worked in WORKED.items())
         return
-    text = _statement(statement, query)
+    if bool(statement) == bool(query):
+        raise QueryError('enter either a statement or --query NAME, as in `quorum data sql "select ..."`')
+    if query:
+        statement = WORKED[one_of(WORKED, query, "built-in query")].sql
     if bool(lake) == bool(run):
         raise QueryError("choose what to query: set either --lake or --run")
     if form == "parquet" and out is None:
         raise QueryError("Parquet needs an output file; add --out FILE")
     from quorum.cli.data.rows import write
-
-    try:
-        with _opened(lake, run, text) as database:
-            write(database.run(text), form, out, limit)
-    except KeyboardInterrupt:
-        sys.stderr.write("quorum: interrupted\n")
-        raise typer.Exit(INTERRUPTED) from None
-
-
-def _statement(statement: str, query: str) -> str:
-    from quorum.connectors.query.worked import WORKED
-
-    if bool(statement) == bool(query):
-        raise QueryError('enter either a statement or --query NAME, as in `quorum data sql "select ..."`')
-    if query and query not in WORKED:
-        close = get_close_matches(query, WORKED, n=1, cutoff=0.5)
-        hint = f"did you mean {close[0]}?" if close else f"the built-in queries are {', '.join(WORKED)}"
-        raise QueryError(f"there is no built-in query {query!r}; {hint}")
-    return WORKED[query].sql if query else sys.stdin.read() if statement == "-" else statement
-
-
-def _opened(lake: str, run: Path | None, text: str) -> Database:
     from quorum.connectors.query.database import lake_database, run_database
     from quorum.connectors.store.opening import open_store
 
-    return run_database(run) if run is not None else lake_database(open_store(lake), text)
+    text = sys.stdin.read() if statement == "-" else statement
+    with interruptible(), run_database(run) if run else lake_database(open_store(lake), text) as database:
+        write(database.run(text), form, out, limit)

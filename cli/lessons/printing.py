@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Sequence
-
-from rich import box
-from rich.table import Column, Table
 
 from quorum.agents.memory.search import search
 from quorum.agents.memory.status import LessonEvent, lessons_in
 from quorum.cli.lessons.sources import History
-from quorum.console import Console
+from quorum.cli.printing import print_table, say
 from quorum.formats import day
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, summary_of, win_rates
@@ -68,11 +64,9 @@ def _print_rates(history: History) -> None:
     if not history.cases:
         _print("No trade has closed.")
         return
-    table = Table(HEADINGS[0], *(Column(heading, justify="right") for heading in HEADINGS[1:]), box=box.SIMPLE)
-    for row in win_rates(history.book, history.cases):
-        table.add_row(*row.cells)
-    Console(highlight=False).print(table, f"{CHANCE}\n")
+    print_table(HEADINGS, (row.cells for row in win_rates(history.book, history.cases)))
+    say(CHANCE, "")
 
 
 def _print(title: str, *details: str) -> None:
-    sys.stdout.write("\n  ".join((title, *details)) + "\n")
+    say("\n  ".join((title, *details)))

@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-import re
-import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-import typer
 from msgspec.structs import replace
 
 from quorum.agents.memory.lessons import cases
 from quorum.agents.memory.search import Case
 from quorum.agents.memory.status import Lesson
-from quorum.cli.cluster import cluster, loaded_registry, running_book
-from quorum.interrupt import INTERRUPTED
-from quorum.replay.progress import run_with_progress
-from quorum.replay.run import Run
+from quorum.cli.backtest.replay import completed
+from quorum.cli.cluster import cluster, running_desk
+from quorum.cli.printing import tell
 from quorum.replay.settings import Settings
 from quorum.reports.pages.lessons import read_cases, read_lessons
 from quorum.schemas.base import Event
@@ -36,11 +32,6 @@ class History(NamedTuple):
     book: Book
     cases: list[Case]
     lessons: list[Lesson]
-
-
-def is_path(argument: str) -> bool:
-    """Return whether an argument cannot be a book's name. No file in the current folder can hide a live book."""
-    return not re.fullmatch(r"[a-z0-9-]+", argument)
 
 
 def of_run(folder: Path) -> History:
@@ -64,20 +55,13 @@ def of_backtest(
     with TemporaryDirectory() as folder:
         out, source = Path(folder) / "run", archive_of(book, path, archive)
         settings = Settings(archive=source, out=out, start_ns=start_ns, end_ns=end_ns, report=False, log="decisions")
-        summary = run_with_progress(Run(book, settings))
-        if summary.interrupted:
-            raise typer.Exit(INTERRUPTED)
-        sys.stderr.writelines(f"quorum: {caveat}\n" for caveat in summary.caveats)
+        tell(*completed(book, settings).caveats)
         return of_run(out)
 
 
 def of_live(name: str) -> History:
     """Return a live book's latest trades and open lessons. Raises QuorumError if it does not run or keeps no trades."""
-    from quorum.streams.ops.changes import present_state
-
-    kafka = cluster()
-    running_book(loaded_registry(kafka), name)
-    desk = present_state(kafka, name).running.desk
+    desk = running_desk(name)
     if desk is None or not desk.book.keeps_trades:
         raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
     return History(desk.book, cases(desk.memory), list(desk.memory.state.lessons.lessons.values()))

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import cluster, loaded_registry, money, running_book
-from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, book_name, send
-from quorum.cli.options import Overrides, refuse_options
+from quorum.cli.cluster import cluster, loaded_registry, money, running_book, running_desk, send
+from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
+from quorum.cli.printing import confirm, say
 from quorum.envelope import envelope
 from quorum.schemas.errors import BookError, QuorumError
 
@@ -30,7 +30,6 @@ MAX_SHOWN = 80
 """Maximum length of a displayed setting, in characters."""
 LIMITS = ("risk", "breakers", "rag", "accounts")
 """Sections whose change needs a reason."""
-YES = typer.Option("--yes", help="Apply without asking.")
 
 commands = typer.Typer(
     help="Start, change, export or retire running books. `quorum status` lists them.", rich_markup_mode=None
@@ -43,10 +42,10 @@ def apply(
     files: Annotated[list[Path], FILES],
     overrides: Overrides = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    yes: Annotated[bool, YES] = False,
-    wait_s: Annotated[float, WAIT] = 10.0,
+    reason: Reason = "",
+    operator: Operator = "",
+    yes: Yes = False,
+    wait_s: Wait = 10.0,
 ) -> None:
     """Start books, or change running ones without a restart.
 
@@ -68,7 +67,7 @@ def apply(
         return
     if not reason.strip() and (limit := next(_changed_limits(registry, changed), "")):
         raise QuorumError(f"{limit} would change; say why with --reason")
-    confirm(changed, yes=yes)
+    confirm_changes(changed, yes=yes)
     trust_books(books)
     for book in changed:
         request(book, operator, reason, wait_s)
@@ -87,7 +86,7 @@ def _changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
 
 @commands.command("show")
 def show(
-    book: Annotated[str, BOOK],
+    book: BookName,
     code: Annotated[Path | None, typer.Option(metavar="DIR", help="Write its Python files there instead.")] = None,
 ) -> None:
     """Print a running book as YAML, defaults included.
@@ -126,7 +125,7 @@ def _write_code(book: str, out: Path) -> None:
             raise QuorumError(f"{path}: exists with another text; choose another folder with --code")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)
-        sys.stdout.write(f"{path}\n")
+        say(path)
 
 
 def _path_of(code: Code) -> str:
@@ -137,7 +136,7 @@ def _path_of(code: Code) -> str:
 
 @commands.command("export")
 def export(
-    book: Annotated[str, BOOK],
+    book: BookName,
     out: Annotated[Path, typer.Option(help="Folder to write; an existing run there is replaced.")],
 ) -> None:
     """Write a live book's log to a folder, for `quorum audit`.
@@ -154,19 +153,14 @@ def export(
     bounds_of(kafka, [(PROGRESS, partition_of(book))])  # fails before the folder is replaced if no cluster answers
     with new_run(out) as folder:
         done = write(kafka, book, folder)
-    sys.stdout.write(
+    say(
         f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
-        f" ({done.doubles:,} duplicates ignored), log_sha256 {done.log_sha256}\n"
+        f" ({done.doubles:,} duplicates ignored), log_sha256 {done.log_sha256}"
     )
 
 
 @commands.command("retire")
-def retire(
-    book: Annotated[str, BOOK],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
-) -> None:
+def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
     """Retire a book without positions or orders. Its log stays; its name can't be reused.
 
     Example: quorum books retire btc --reason "replaced by btc-2"
@@ -174,23 +168,19 @@ def retire(
     from quorum.agents.common.changes import retirement_refusal
     from quorum.agents.running import held_by
     from quorum.schemas.events.control import BookRetirementRequested
-    from quorum.streams.ops.changes import present_state
 
-    kafka = cluster()
-    running_book(loaded_registry(kafka), book)
-    desk = present_state(kafka, book).running.desk
-    refusal = retirement_refusal(book, held_by(desk)) if desk is not None else ""
-    if refusal:
+    desk = running_desk(book)
+    if desk is not None and (refusal := retirement_refusal(book, held_by(desk))):
         raise QuorumError(f"{book} cannot be retired: {refusal}")
     send(BookRetirementRequested(**envelope(book, "retire", operator), reason=reason), wait_s)
 
 
 @commands.command("rename")
 def rename(
-    book: Annotated[str, BOOK],
+    book: BookName,
     name: Annotated[str, typer.Argument(metavar="NAME", help="New name.", callback=book_name)],
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+    operator: Operator = "",
+    wait_s: Wait = 10.0,
 ) -> None:
     """Continue a book under a new name.
 
@@ -201,14 +191,12 @@ def rename(
     import msgspec
 
     from quorum.schemas.book.parse import parse_book
-    from quorum.streams.ops.changes import present_state
 
-    kafka = cluster()
-    registry = loaded_registry(kafka)
+    registry = loaded_registry(cluster())
     settings = running_book(registry, book)
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
-    desk = present_state(kafka, book).running.desk
+    desk = running_desk(book)
     cash = settings.cash if desk is None else desk.portfolio.state.cash
     try:
         renamed = parse_book(msgspec.to_builtins(settings) | {"name": name, "cash": f"{cash:f}"})
@@ -239,12 +227,12 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
         before = running.get(book.name)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
         lines = [f"  new book; it will start{files}"] if before is None else list(_effects(kafka, before, book))
-        sys.stdout.write("\n".join([f"{book.name}:", *(lines or ["  no changes"]), ""]))
+        say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
             executor = (
                 "your executor" if account.kind == "own" else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
             )
-            sys.stdout.write(f"  {money()} at {venue}, while {executor} runs\n")
+            say(f"  {money()} at {venue}, while {executor} runs")
         if lines:
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends
@@ -315,13 +303,9 @@ def _shown(value: object) -> str:
     return text if len(text) <= MAX_SHOWN else f"{text[:MAX_SHOWN]}…"
 
 
-def confirm(books: Sequence[Book], *, yes: bool) -> None:
-    """Ask whether to apply the changes shown; exit if not."""
-    if not books or yes:
-        return
-    if not sys.stdin.isatty():
-        raise QuorumError("applying these changes needs confirmation; without a terminal, add --yes")
-    typer.confirm("Apply?", abort=True, err=True)
+def confirm_changes(books: Sequence[Book], *, yes: bool) -> None:
+    """Ask whether to apply the changes shown, if there are any; exit if not."""
+    confirm("Apply?", "applying these changes", yes=yes or not books)
 
 
 def request(book: Book, operator: str, reason: str, wait_s: float) -> None:

@@ -3,44 +3,30 @@
 from __future__ import annotations
 
 import sys
-import time
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, NoReturn
+from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.options import Overrides, refuse_options
+from quorum.cli.cluster import send
+from quorum.cli.options import (
+    BookName,
+    BookOrRun,
+    Operator,
+    Overrides,
+    Reason,
+    Wait,
+    Yes,
+    book_name,
+    is_path,
+    refuse_options,
+)
+from quorum.cli.printing import confirm
 from quorum.envelope import envelope
 from quorum.schemas.errors import QuorumError
 
-if TYPE_CHECKING:
-    from quorum.schemas.events.control import Command
-
-NOT_YET = 7
-"""Exit code: the command was sent, but no sequencer has journaled it yet."""
-NOT_TAKEN = 5
-"""Exit code: the command is in the journal, but the book's desk has not processed it yet."""
-NOT_CLOSED = 6
-"""Exit code: the desk is closing orders and positions, but some are still open."""
-
-
-def book_name(name: str) -> str:
-    """Return an argument that can be a book's name. Raises QuorumError for any other, such as a file's."""
-    from quorum.schemas.fields import BOOK_NAME
-
-    if not BOOK_NAME.fullmatch(name):
-        raise QuorumError(
-            f"{name!r} is not a book's name, which has only a-z, 0-9 and hyphens; `quorum status` lists the names"
-        )
-    return name
-
-
-BOOK = typer.Argument(metavar="BOOK", help="The book's name.", callback=book_name)
 INSTRUMENT = typer.Argument(metavar="INSTRUMENT", help="SYMBOL@venue, as in the book.")
-REASON = typer.Option(help="Reason, recorded in the log.")
-OPERATOR = typer.Option(help="Your operator name; default: your login name.")
-WAIT = typer.Option("--wait", min=0, help="Maximum seconds to wait for the command to take effect.")
 ID = typer.Argument(metavar="ID", help="From `quorum control pending`; a unique prefix is enough.")
 KIND = typer.Option(help="What ID names. Needed only if it fits several kinds.")
 Kind = Literal["trade", "text", "lesson"]
@@ -49,12 +35,7 @@ commands = typer.Typer(help="Pause, resume or kill a running book; approve what 
 
 
 @commands.command("pause")
-def pause(
-    book: Annotated[str, BOOK],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
-) -> None:
+def pause(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
     """Block new risk; exits and stops keep working.
 
     Exit codes: 0 in effect; 2 refused; 3 no cluster answered, nothing was sent; 5 in the journal, but not yet processed
@@ -68,12 +49,7 @@ def pause(
 
 
 @commands.command("resume")
-def resume(
-    book: Annotated[str, BOOK],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
-) -> None:
+def resume(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
     """Allow new risk after a pause, a kill or a tripped breaker.
 
     Example: quorum control resume my --reason "the feed is back"
@@ -84,13 +60,7 @@ def resume(
 
 
 @commands.command("kill")
-def kill(
-    book: Annotated[str, BOOK],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
-    wait_s: Annotated[float, WAIT] = 30.0,
-) -> None:
+def kill(book: BookName, reason: Reason = "", operator: Operator = "", yes: Yes = False, wait_s: Wait = 30.0) -> None:
     """Cancel all orders and close all positions at the market.
 
     The book opens nothing until `resume`. Exit codes: those of `pause`, and 6 if orders or positions are still open.
@@ -100,10 +70,7 @@ def kill(
     from quorum.schemas.events.control import KillSwitchPulled
 
     event = KillSwitchPulled(**envelope(book, "kill", operator), reason=reason)
-    if not yes:
-        if not sys.stdin.isatty():
-            raise QuorumError("`kill` needs confirmation; without a terminal, add --yes")
-        typer.confirm(f"Cancel all orders of {book} and close all its positions at the market?", abort=True, err=True)
+    confirm(f"Cancel all orders of {book} and close all its positions at the market?", "`kill`", yes=yes)
     if sys.stderr.isatty():
         sys.stderr.write(f"waiting up to {wait_s:g} s for the executor; `quorum status` shows whether it runs\n")
     send(event, wait_s)
@@ -111,13 +78,13 @@ def kill(
 
 @commands.command("write-off")
 def write_off(
-    book: Annotated[str, BOOK],
+    book: BookName,
     instrument: Annotated[str, INSTRUMENT],
     *,
     price: Annotated[float, typer.Option(min=0, help="Book it as closed at this price; 0 if it is worthless.")],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 30.0,
+    reason: Reason = "",
+    operator: Operator = "",
+    wait_s: Wait = 30.0,
 ) -> None:
     """Take a position out of a real book without a trade.
 
@@ -134,11 +101,11 @@ def write_off(
 
 @commands.command("limits")
 def limits(
-    book: Annotated[str, BOOK],
+    book: BookName,
     changes: Annotated[list[str], typer.Argument(metavar="LIMIT=NUMBER...", help="Limits of the section `risk`.")],
-    reason: Annotated[str, REASON],
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+    reason: Reason,
+    operator: Operator = "",
+    wait_s: Wait = 10.0,
 ) -> None:
     """Change risk limits; the log records who did it and why.
 
@@ -168,7 +135,7 @@ def _limit(text: str) -> tuple[str, float]:
 
 @commands.command("trade")
 def trade(
-    book: Annotated[str, BOOK],
+    book: BookName,
     instrument: Annotated[str, INSTRUMENT],
     side: Annotated[Literal["long", "short", "flat"], typer.Argument(metavar="SIDE", help="long, short or flat.")],
     *,
@@ -178,9 +145,9 @@ def trade(
     limit: Annotated[float | None, typer.Option(help="Worst price to enter at; default: the market.")] = None,
     stop: Annotated[float | None, typer.Option(help="Stop price; required unless the book sets stop_atr.")] = None,
     target: Annotated[float | None, typer.Option(help="Price at which to take the profit.")] = None,
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+    reason: Reason = "",
+    operator: Operator = "",
+    wait_s: Wait = 10.0,
 ) -> None:
     """Open, reverse or close a position by hand.
 
@@ -207,7 +174,7 @@ def trade(
 
 @commands.command("pending")
 def pending(
-    book: Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, or a run's path, such as ./run.")],
+    book: BookOrRun,
     kind: Annotated[Kind | None, typer.Option(help="Only this kind; `lesson` adds the win rates.")] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object, with the win rates.")] = False,
 ) -> None:
@@ -225,20 +192,19 @@ def pending(
       quorum control pending runs/btc --kind lesson
     """
     from quorum.cli.live.pending import print_pending
-    from quorum.schemas.fields import BOOK_NAME
 
-    is_run = Path(book).is_dir() and not BOOK_NAME.fullmatch(book)  # no folder can hide a live book
+    is_run = Path(book).is_dir() and is_path(book)
     print_pending(book if is_run else book_name(book), kind, is_run=is_run, as_json=as_json)
 
 
 @commands.command("approve")
 def approve(
-    book: Annotated[str, BOOK],
+    book: BookName,
     begins: Annotated[str, ID],
     kind: Annotated[Kind | None, KIND] = None,
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+    reason: Reason = "",
+    operator: Operator = "",
+    wait_s: Wait = 10.0,
 ) -> None:
     """Approve a waiting trade, text or lesson.
 
@@ -249,18 +215,17 @@ def approve(
     """
     from quorum.cli.live.pending import APPROVALS, answer
 
-    (event, verb, field), meant = answer(APPROVALS, book, begins, kind)
-    send(event(**envelope(book, verb, operator) | {field: meant, "reason": reason}), wait_s)
+    send(answer(APPROVALS, book, begins, kind, operator, reason), wait_s)
 
 
 @commands.command("decline")
 def decline(
-    book: Annotated[str, BOOK],
+    book: BookName,
     begins: Annotated[str, ID],
     kind: Annotated[Literal["trade", "text", "lesson", "request"] | None, KIND] = None,
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+    reason: Reason = "",
+    operator: Operator = "",
+    wait_s: Wait = 10.0,
 ) -> None:
     """Decline a trade, text or lesson, or take back a manual trade.
 
@@ -274,8 +239,7 @@ def decline(
     """
     from quorum.cli.live.pending import REFUSALS, answer
 
-    (event, verb, field), meant = answer(REFUSALS, book, begins, kind)
-    send(event(**envelope(book, verb, operator) | {field: meant, "reason": reason}), wait_s)
+    send(answer(REFUSALS, book, begins, kind, operator, reason), wait_s)
 
 
 @commands.command("learn")
@@ -286,8 +250,8 @@ def learn(
     archive: Annotated[str | None, typer.Option(help="For a BOOK.yaml: its archive. Default: the book's.")] = None,
     start: Annotated[str | None, typer.Option("--from", help="For a BOOK.yaml: start, UTC.")] = None,
     end: Annotated[str | None, typer.Option("--to", help="For a BOOK.yaml: end, UTC, exclusive.")] = None,
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 30.0,
+    operator: Operator = "",
+    wait_s: Wait = 30.0,
 ) -> None:
     """Learn from a book's losses, and propose lessons.
 
@@ -307,7 +271,7 @@ def learn(
     from quorum.schemas.events.lessons import ReviewRequested
 
     of_backtest = ("overrides", "archive", "start", "end")
-    if not sources.is_path(book):
+    if not is_path(book):
         refuse_options(ctx, "a live book", *of_backtest)
         seq = send(ReviewRequested(**envelope(book, "review", operator)), wait_s)
         printing.print_review(sources.review_steps(book, seq))
@@ -317,32 +281,3 @@ def learn(
     else:
         refuse_options(ctx, "a BOOK.yaml", "operator", "wait_s")
         printing.print_search(sources.of_backtest(Path(book), overrides, archive, start, end))
-
-
-def send(event: Command, wait_s: float) -> int:
-    """Send a command, wait for its effect, report the result in one sentence, and return its journal entry.
-
-    Raises QuorumError if the command was refused. Exits with `NOT_YET`, `NOT_TAKEN` or `NOT_CLOSED` if time ran out.
-    """
-    from msgspec.structs import replace
-
-    from quorum.cli.cluster import cluster
-    from quorum.streams.ops.commands import command
-
-    kafka = cluster()
-    now = time.time_ns()  # a book refuses old commands, and a prompt or these imports may have taken long
-    done = command(kafka, replace(event, occurred_at=now, observed_at=now), wait_s)
-    sentence = done.sentence(event, wait_s)
-    if done.status == "refused":
-        raise QuorumError(sentence)
-    if done.status != "done":
-        _unfinished({"sent": NOT_YET, "journaled": NOT_TAKEN, "closing": NOT_CLOSED}[done.status], sentence)
-    sys.stdout.write(f"{sentence}\n")
-    return done.seq
-
-
-def _unfinished(code: int, message: str) -> NoReturn:
-    from quorum.streams.monitoring.logs import printable
-
-    sys.stderr.write(f"quorum: {printable(message)}\n")
-    raise typer.Exit(code)

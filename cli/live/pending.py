@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
+from quorum.cli.printing import say
+from quorum.envelope import envelope
 from quorum.formats import moment
 from quorum.output import print_json
 from quorum.schemas.base import NS_PER_S
@@ -59,8 +61,10 @@ _DERIVED_ID = re.compile(r"[0-9a-f]{1,32}")
 # Answering
 
 
-def answer(answers: Mapping[str, Answer], book: str, begins: str, kind: str | None) -> tuple[Answer, str]:
-    """Return the answer for the item that `begins` names, and its ID. Raises QuorumError unless exactly one fits."""
+def answer(
+    answers: Mapping[str, Answer], book: str, begins: str, kind: str | None, operator: str, reason: str
+) -> control.Command:
+    """Return the command for the item that `begins` names. Raises QuorumError unless exactly one fits."""
     if not begins:
         raise QuorumError(f"the ID is empty; `quorum control pending {book}` lists the IDs")
     if kind == "request":  # it may be older than the records that are searched, and the desk refuses an unknown one
@@ -74,7 +78,8 @@ def answer(answers: Mapping[str, Answer], book: str, begins: str, kind: str | No
                 f"{begins!r} fits a {kind}, but also a trade that no longer waits, so nothing was sent; if you mean the"
                 f" {kind}, add --kind {kind}"
             )
-    return answers[kind], meant
+    event, verb, field = answers[kind]
+    return event(**envelope(book, verb, operator) | {field: meant, "reason": reason})
 
 
 def _candidates(view: BookView, begins: str, kinds: Collection[str]) -> dict[str, list[str]]:
@@ -173,8 +178,8 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
         view = _view(book, kinds)
         trades, texts = view.waiting(time.time_ns()), view.to_review(time.time_ns())
     if not as_json:  # before the lessons, which take longer and may be unreadable
-        sys.stdout.writelines(f"trade  {trade_line(each, time.time_ns())}\n" for each in trades)
-        sys.stdout.writelines(f"text   {text_line(each)}\n" for each in texts)
+        say(*(f"trade  {trade_line(each, time.time_ns())}" for each in trades))
+        say(*(f"text   {text_line(each)}" for each in texts))
         sys.stdout.flush()
     history, only_lessons = None, kind == "lesson"
     if "lesson" in kinds:
@@ -192,7 +197,7 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
 
         print_history(history, with_rates=only_lessons)
     elif not (trades or texts):
-        sys.stdout.write(f"no {' or '.join(kinds)} of {book} waits for a person\n")
+        say(f"no {' or '.join(kinds)} of {book} waits for a person")
 
 
 def _document(history: History | None) -> dict[str, object]:

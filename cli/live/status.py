@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.output import json_text
+from quorum.output import print_json
 
 if TYPE_CHECKING:
     from quorum.streams.ops.bookview import BookView
@@ -43,7 +42,7 @@ def status(
     console = Console()
     with Watcher(cluster()) as watcher:
         if as_json:
-            sys.stdout.write(json_text(document(watcher.overview, time.time_ns(), retired=retired)))
+            print_json(document(watcher.overview, time.time_ns(), retired=retired))
         elif once or not console.is_terminal:
             console.print(table_of(watcher.overview, time.time_ns(), retired=retired))
         else:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from quorum.cli.options import Archive, End, Overrides, Start
+from quorum.cli.printing import print_table, say
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -47,7 +47,6 @@ def boost(
     from quorum.cli.backtest.replay import run_replay
     from quorum.connectors.files.code import read_code, read_source
     from quorum.console import Bar
-    from quorum.interrupt import INTERRUPTED
     from quorum.replay.settings import Settings
     from quorum.research.learning.boost import train
     from quorum.schemas.base import NS_PER_S
@@ -72,10 +71,9 @@ def boost(
     _print_periods(examples, periods[:-1])
     trained = build_book(settings | {"strategy": settings["strategy"] | {"rule": read_code(out / RULE)}}, book)
     since_ns = int(periods[0].since) * NS_PER_S
-    if run_replay(trained, Settings(archive=source, out=out / "run", start_ns=since_ns, end_ns=end_ns)):
-        raise typer.Exit(INTERRUPTED)
-    sys.stdout.write("Each period of this backtest was traded by a model that knew only earlier outcomes.\n")
-    sys.stdout.write(f"To trade it, set strategy.rule to {out / RULE}, and keep bars of {plain.features.bar_s} s\n")
+    run_replay(trained, Settings(archive=source, out=out / "run", start_ns=since_ns, end_ns=end_ns))
+    say("Each period of this backtest was traded by a model that knew only earlier outcomes.")
+    say(f"To trade it, set strategy.rule to {out / RULE}, and keep bars of {plain.features.bar_s} s")
 
 
 def _without_votes(settings: dict[str, Any]) -> dict[str, Any]:
@@ -128,18 +126,12 @@ def _hit_rates(examples: Examples, periods: Sequence[Period]) -> tuple[Metric, M
 
 
 def _print_periods(examples: Examples, periods: Sequence[Period]) -> None:
-    from rich import box
-    from rich.table import Column, Table
-
-    from quorum.console import Console
     from quorum.formats import day
     from quorum.schemas.base import NS_PER_S
 
-    headings = "trained on", "tested on", "right", "95 % interval", "always up"
-    table = Table("from", *(Column(each, justify="right", no_wrap=True) for each in headings), box=box.SIMPLE)
-    rows = [(day(int(each.since) * NS_PER_S), f"{each.trained:,}", [each]) for each in periods]
-    for label, trained, tested in [*rows, ("all", "", periods)]:
+    rows, tests = [], [(day(int(each.since) * NS_PER_S), f"{each.trained:,}", [each]) for each in periods]
+    for label, trained, tested in [*tests, ("all", "", periods)]:
         right, up = _hit_rates(examples, tested)
         interval = f"{right.low:.1%} to {right.high:.1%}"
-        table.add_row(label, trained, f"{right.count:,}", f"{right.value:.1%}", interval, f"{up.value:.1%}")
-    Console(highlight=False).print(table)
+        rows.append((label, trained, f"{right.count:,}", f"{right.value:.1%}", interval, f"{up.value:.1%}"))
+    print_table(("from", "trained on", "tested on", "right", "95 % interval", "always up"), rows)

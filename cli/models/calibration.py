@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import sys
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.printing import print_table, say
+from quorum.output import print_json
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.reports.measures.calibration import Calibration
     from quorum.reports.measures.scorecard import Score
-
-PIPED_WIDTH = 160
-"""Width of a table that is not printed to a terminal, in characters."""
 
 
 class Split(StrEnum):
@@ -42,8 +40,6 @@ def calibration(
 
     Example: quorum models calibration runs/2017 runs/2022 --by regime --by timeframe
     """
-    import msgspec
-
     from quorum.reports.measures.calibration import calibrations
     from quorum.reports.measures.scorecard import scorecard
     from quorum.schemas.events.accounting import OutcomeMeasured
@@ -60,44 +56,28 @@ def calibration(
     outcomes = [outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured)]
     found, card = calibrations(outcomes), scorecard(outcomes, [split.value for split in by or ()])
     if as_json:
-        sys.stdout.write(msgspec.json.encode(card if by else found).decode() + "\n")
+        print_json(card if by else found)
     elif found:
         _print(found, card)
     else:
-        sys.stdout.write("no predictions to evaluate: no BUY or SELL has reached its horizon\n")
+        say("no predictions to evaluate: no BUY or SELL has reached its horizon")
 
 
 def _print(found: dict[str, Calibration], card: list[Score]) -> None:
-    from rich import box
-    from rich.table import Table
-    from rich.text import Text
-
-    from quorum.console import Console
     from quorum.reports.measures.scorecard import CAUTION, HEADINGS
     from quorum.schemas.events.accounting import VOTE_NAME
 
+    print_table(("model", *card[0].group, *HEADINGS), (score.cells() for score in card))
+    say(CAUTION)
     shown = {"the vote" if name == VOTE_NAME else name: one for name, one in found.items()}
-    console = Console(file=sys.stdout, highlight=False)
-    console = console if console.is_terminal else Console(file=sys.stdout, highlight=False, width=PIPED_WIDTH)
-    table = Table(box=box.SIMPLE, collapse_padding=True)
-    for heading in ("model", *card[0].group, *HEADINGS):
-        table.add_column(heading, justify="right" if heading in HEADINGS else "left", overflow="fold")
-    for score in card:
-        table.add_row(*map(Text, score.cells()))
-    console.print(table, CAUTION)
-    scores = Table("model", box=box.SIMPLE)
-    for heading in ("n", "right", "stated", "Brier", "= reliability", "- resolution", "+ uncertainty"):
-        scores.add_column(heading, justify="right", no_wrap=True)
+    scores, curve = [], []
     for name, one in shown.items():
         parts = [f"{value:.4f}" for value in (one.brier, one.reliability, one.resolution, one.uncertainty)]
         right = f"{one.hits / one.predictions:.1%}"
-        scores.add_row(name, f"{one.predictions:,}", right, f"{one.mean_confidence:.1%}", *parts)
-    console.print(scores)
-    curve = Table("stated", box=box.SIMPLE, title="Hit rate by stated confidence", title_justify="left")
-    for name in shown:
-        curve.add_column(name, justify="right")
+        scores.append((name, f"{one.predictions:,}", right, f"{one.mean_confidence:.1%}", *parts))
+    print_table(("model", "n", "right", "stated", "Brier", "= reliability", "- resolution", "+ uncertainty"), scores)
     for k, rows in enumerate(zip(*[one.bins for one in shown.values()], strict=True)):
         cells = [f"{row.hit_rate:.0%} of {row.predictions:,}" if row.hit_rate is not None else "" for row in rows]
         if any(cells):
-            curve.add_row(f"{k * 10} to {(k + 1) * 10} %", *cells)
-    console.print(curve)
+            curve.append((f"{k * 10} to {(k + 1) * 10} %", *cells))
+    print_table(("stated", *shown), curve, "Hit rate by stated confidence")

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
+from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.asking import caps_of, dollars
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_version, print_versions
-from quorum.cli.options import Overrides, refuse_options
-from quorum.schemas.errors import QuorumError
+from quorum.cli.options import Overrides, one_of, refuse_options
+from quorum.cli.printing import confirm, fail, print_columns, say
+from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
-    from quorum.connectors.voters import Answer, Voter
+    from quorum.connectors.voters import Voter
     from quorum.schemas.book.book import Book, ModelSettings
     from quorum.schemas.events.verdicts import VerdictRequested
 
-FAILED = 1
+_FAILED = "failed: "
 ATTEMPTS = 2
 """Maximum number of calls per question."""
 INSTRUCTION = "This is a test of the connection. Vote HOLD with confidence 0 and say in three words that you are there."
@@ -53,25 +57,32 @@ def listed(
         print_versions(registry)
 
 
-def _print_models(read: Book) -> None:
-    rows = [
-        (
-            name,
-            model.kind,
-            str(model.file or model.model_id or "-"),
-            price_cell(model),
-            caps_cell(read, name),
-            parameters_cell(model),
-        )
-        for name, model in read.models.items()
-    ]
-    if not rows:
-        sys.stdout.write(f"{read.name} has no models\n")
+def _print_models(book: Book) -> None:
+    from quorum.connectors.models.provider import parameters_sha256
+
+    if not book.models:
+        say(f"{book.name} has no models")
         return
-    _write(("model", "kind", "model id", "price in/out", "caps", "parameters"), rows)
-    together = _caps(read.budget)
-    if together:
-        sys.stdout.write(f"all models together: {together}\n")
+    rows = [("model", "kind", "model id", "price in/out", "caps", "parameters")]
+    for name, model in book.models.items():
+        caps, digest = caps_of(book.budget.models.get(name)), parameters_sha256(model)[:12] if model.is_outside else "-"
+        rows.append((name, model.kind, str(model.file or model.model_id or "-"), _price(model), caps or "-", digest))
+    print_columns(rows)
+    if together := caps_of(book.budget):
+        say(f"all models together: {together}")
+
+
+def _price(model: ModelSettings) -> str:
+    """Return a model's prices for prompt and reply, in USD per million tokens."""
+    from quorum.connectors.models.prices import price_of
+
+    if not model.is_hosted:
+        return "free"
+    try:
+        price = price_of(model)
+    except BookError:
+        return "unknown"
+    return f"{dollars(price.prompt_usd_per_million)}/{dollars(price.reply_usd_per_million)}"
 
 
 def try_each(
@@ -93,64 +104,42 @@ def try_each(
     from quorum.storage.book.files import inspect_book
 
     read = inspect_book(book, overrides)
-    names = _selected_models(read, model)
+    if not read.models:
+        raise QuorumError(f"book {read.name} has no models to test")
+    names = [one_of(sorted(read.models), model, "model")] if model else list(read.models)
     question = question_of(read, within_s)
     worst = worst_of(read, names, question)
     voters = _voters(read, names)
     if worst:
-        sys.stderr.write(f"this costs at most ${_plain(worst)}, and usually much less\n")
-        if not yes:
-            _ask()
+        sys.stderr.write(f"this costs at most {dollars(worst)}, and usually much less\n")
+        confirm("Make these calls?", "this test costs money and", yes=yes)
     rows = [_test_model(name, voters[name], question, within_s) for name in names]
-    _write(("model", "result", "latency", "tokens in/out", "cost", "answered by"), [row.cells for row in rows])
-    if not all(row.good for row in rows):
-        raise typer.Exit(FAILED)
+    print_columns([("model", "result", "latency", "tokens in/out", "cost", "answered by"), *rows])
+    if any(row[1].startswith(_FAILED) for row in rows):
+        fail()
 
 
-class _Row(NamedTuple):
-    good: bool
-    cells: tuple[str, ...]
-
-
-def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: float) -> _Row:
-    import time
-
+def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: float) -> tuple[str, ...]:
     from msgspec.structs import replace
+
+    from quorum.connectors.voters import Opinion
 
     begun = time.monotonic()
     try:
         answer = voter.answer(replace(question, model=name, id=f"{question.id}/{name}"), within_s)
     except QuorumError as error:
-        return _Row(good=False, cells=(name, f"failed: {error}", "", "", "", ""))
-    elapsed = f"{(time.monotonic() - begun) * 1000:,.0f} ms"
-    good, description = describe_answer(answer)
-    tokens = f"{answer.prompt_tokens:,}/{answer.reply_tokens:,}"
-    return _Row(good, (name, description, elapsed, tokens, f"${_plain(answer.cost_usd)}", answer.model_version or "-"))
-
-
-def describe_answer(answer: Answer) -> tuple[bool, str]:
-    """Return whether a model answered with an opinion, and a short description of the result."""
-    from quorum.connectors.voters import Opinion
-
-    reply = answer.said
+        return name, f"{_FAILED}{error}", "", "", "", ""
+    elapsed, reply = f"{(time.monotonic() - begun) * 1000:,.0f} ms", answer.said
     if isinstance(reply, Opinion):
-        return True, f"answers ({reply.action}, confidence {reply.confidence:g})"
-    return False, f"failed: {reply.reason}{f': {reply.detail}' if reply.detail else ''}"
-
-
-def _selected_models(book: Book, model: str) -> list[str]:
-    if not book.models:
-        raise QuorumError(f"book {book.name} has no models to test")
-    if model and model not in book.models:
-        raise QuorumError(f"book {book.name} has no model {model!r}; its models are {', '.join(sorted(book.models))}")
-    return [model] if model else list(book.models)
+        result = f"answers ({reply.action}, confidence {reply.confidence:g})"
+    else:
+        result = f"{_FAILED}{reply.reason}{f': {reply.detail}' if reply.detail else ''}"
+    tokens = f"{answer.prompt_tokens:,}/{answer.reply_tokens:,}"
+    return name, result, elapsed, tokens, dollars(answer.cost_usd), answer.model_version or "-"
 
 
 def question_of(book: Book, within_s: float) -> VerdictRequested:
     """Build a test question in the format of a live one, with a made-up price."""
-    import time
-    from hashlib import sha256
-
     from quorum.schemas.base import NS_PER_S
     from quorum.schemas.codec import encode
     from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
@@ -201,8 +190,6 @@ def worst_of(book: Book, names: Sequence[str], question: VerdictRequested) -> De
 
 
 def _voters(book: Book, names: Sequence[str]) -> Mapping[str, Voter]:
-    import time
-
     from msgspec.structs import replace
 
     from quorum.connectors.models import own_book_clients
@@ -211,62 +198,3 @@ def _voters(book: Book, names: Sequence[str]) -> Mapping[str, Voter]:
 
     tried = replace(book, analysts=replace(book.analysts, models=tuple(names), screen=""))
     return offline_voters(book) | own_book_clients(tried, CappedBudget(book.budget), lambda _: None, time.time_ns)
-
-
-def _ask() -> None:
-    if not sys.stdin.isatty():
-        raise QuorumError("this test costs money and needs confirmation; without a terminal, add --yes")
-    typer.confirm("Make these calls?", abort=True, err=True)
-
-
-# Cells of the tables
-
-
-def price_cell(model: ModelSettings) -> str:
-    """Return a model's prices for prompt and reply, in USD per million tokens."""
-    from quorum.connectors.models.prices import price_of
-    from quorum.schemas.errors import BookError
-
-    if not model.is_hosted:
-        return "free"
-    try:
-        price = price_of(model)
-    except BookError:
-        return "unknown"
-    return f"${_plain(price.prompt_usd_per_million)}/${_plain(price.reply_usd_per_million)}"
-
-
-def caps_cell(book: Book, name: str) -> str:
-    """Return a model's own spending caps, or "-"."""
-    caps = book.budget.models.get(name)
-    return (_caps(caps) if caps else "") or "-"
-
-
-def parameters_cell(model: ModelSettings) -> str:
-    """Return the first 12 digits of the hash of a model's parameters, or "-" for an offline voter."""
-    from quorum.connectors.models.provider import parameters_sha256
-
-    return parameters_sha256(model)[:12] if model.is_outside else "-"
-
-
-def _caps(caps: object) -> str:
-    spans = ("call", "hour", "day", "run")
-    found = [(span, getattr(caps, f"per_{span}_usd")) for span in spans]
-    return ", ".join(f"${_plain(usd)} a {span}" for span, usd in found if usd is not None)
-
-
-def _plain(usd: Decimal) -> str:
-    """Format an amount without exponent or trailing zeros."""
-    text = f"{usd:f}"
-    return text.rstrip("0").rstrip(".") if "." in text else text
-
-
-def _write(header: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
-    """Print aligned columns, with unprintable characters in the cells escaped."""
-    from quorum.streams.monitoring.logs import printable
-
-    cells = [header, *(tuple(printable(cell) for cell in row) for row in rows)]
-    widths = [max(len(row[column]) for row in cells) for column in range(len(header))]
-    for row in cells:
-        line = "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-        sys.stdout.write(f"{line.rstrip()}\n")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.printing import print_columns, say
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
@@ -52,18 +52,19 @@ def export(
         raise ArchiveError("use --validation-share or --split-at, not both")
     at = parse_time(split_at)
     _print(write(runs, out, form, DEFAULT_SHARE if share is None else share, at, only, model))
-    sys.stdout.write(f"{out / 'manifest.json'}\n")
+    say(out / "manifest.json")
 
 
 def _print(manifest: Manifest) -> None:
     """Print the number of lines per file, model and label."""
     from quorum.reports.dataset import LABELS
 
-    sys.stdout.write(f"{'file':<17} {'model':<20}" + "".join(f"{label:>12}" for label in LABELS) + f"{'lines':>9}\n")
+    rows = [("file", "model", *LABELS, "lines")]
     for file in manifest.files:
         for model, counts in file.counts.items():
-            cells = "".join(f"{counts.get(label, 0):>12,}" for label in LABELS)
-            sys.stdout.write(f"{file.name:<17} {model:<20}{cells}{sum(counts.values()):>9,}\n")
+            cells = (f"{counts.get(label, 0):,}" for label in LABELS)
+            rows.append((file.name, model, *cells, f"{sum(counts.values()):,}"))
+    print_columns(rows)
     if manifest.split_at:
         gap = f"{manifest.purge_gap_s / 60:,.0f} min"
-        sys.stdout.write(f"split at {manifest.split_at}; {manifest.purged:,} purged in the {gap} before it\n")
+        say(f"split at {manifest.split_at}; {manifest.purged:,} purged in the {gap} before it")

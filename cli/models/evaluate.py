@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.models.takes import Takes, parse_takes
+from quorum.cli.options import one_of, pairs
+from quorum.cli.printing import print_columns, say
+from quorum.output import print_json
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -28,6 +29,21 @@ TITLES = {
 SCORES_PER_BLOCK = 4
 WHOLE_FROM = 20
 """Scores of this size are printed without decimals."""
+Takes = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="KIND=N",
+        help="Use at most N examples of a kind, evenly spread: headline, outcome, teacher, concept or explanation.",
+    ),
+]
+
+
+def parse_takes(takes: Sequence[str] | None) -> dict[Kind, int]:
+    """Return the limits of `--take` by kind. Raises QuorumError if one is invalid."""
+    from quorum.research.learning.data.examples import KINDS
+
+    found = pairs("--take", takes, "KIND=N, such as outcome=600", r"\d+")
+    return {one_of(KINDS, kind, "kind of example"): int(count) for kind, count in found.items()}
 
 
 def evaluate(
@@ -53,38 +69,30 @@ def evaluate_and_print(
     folders: Sequence[Path], data: Path, most: Mapping[Kind, int], *, as_json: bool = False
 ) -> Evaluation:
     """Measure the first model beside the others, with a progress bar."""
-    import msgspec
-
-    from quorum.console import Bar
+    from quorum.console import counted_progress
     from quorum.research.learning.evaluation.evaluate import evaluate as measure
 
-    with Bar() as bar:
-        task = bar.add_task("asking", total=None)
-        found = measure(folders, data, most, lambda done, total: bar.update(task, completed=done, total=total))
+    with counted_progress("asking") as progress:
+        found = measure(folders, data, most, progress)
     if as_json:
-        sys.stdout.write(msgspec.json.encode(found).decode() + "\n")
+        print_json(found)
         return found
     for name, table in found.tables.items():
-        sys.stdout.write(f"{TITLES[name]}\n{table_text(table)}")
-    sys.stdout.writelines(f"{caution}\n" for caution in found.cautions)
+        say(TITLES[name])
+        _print_scores(table)
+    say(*found.cautions)
     return found
 
 
-def table_text(table: Table) -> str:
-    """Return a table in blocks of a few scores. A score that was measured on fewer cases than the rest says so."""
+def _print_scores(table: Table) -> None:
+    """Print a table in blocks of a few scores. A score that was measured on fewer cases than the rest says so."""
     scores = list(dict.fromkeys(score for row in table.values() for score in row))
-    cases, width = max(metric.count for row in table.values() for metric in row.values()), max(map(len, table)) + 2
-    lines = []
+    cases = max(metric.count for row in table.values() for metric in row.values())
     for start in range(0, len(scores), SCORES_PER_BLOCK):
         block = scores[start : start + SCORES_PER_BLOCK]
-        rows = {f"{cases:,} cases": block} | {
-            name: [_cell(row[score], cases) if score in row else "" for score in block] for name, row in table.items()
-        }
-        widths = [max(map(len, column)) + 2 for column in zip(*rows.values(), strict=True)]
-        for name, cells in rows.items():
-            lines.append((name.ljust(max(width, 14)) + "".join(map(str.ljust, cells, widths))).rstrip())
-        lines.append("")
-    return "\n".join(lines) + "\n"
+        rows = [(name, *(_cell(row[n], cases) if n in row else "" for n in block)) for name, row in table.items()]
+        print_columns([(f"{cases:,} cases", *block), *rows])
+        say("")
 
 
 def _cell(metric: Metric, cases: int) -> str:

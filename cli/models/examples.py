@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from quorum.cli.printing import print_columns, say
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span, parse_time
 
@@ -40,8 +40,8 @@ def data(
 
     Example: quorum models train data runs/btc --out runs/examples
     """
-    from quorum import formats
-    from quorum.console import Bar
+    from quorum.console import fetch_progress
+    from quorum.formats import moment
     from quorum.research.learning.data.build import Recipe, build_examples
     from quorum.research.learning.data.examples import KINDS, SPLITS
 
@@ -56,15 +56,11 @@ def data(
     recipe = Recipe(
         runs or (), labeled or (), parse_time(labeled_until) or 0, teacher, horizon_min * MS_PER_MIN, starts
     )
-    with Bar() as bar:
-        task = bar.add_task("reading", total=len(recipe.runs) + len(recipe.labeled) + 1)
-        manifest = build_examples(recipe, out, lambda: bar.advance(task))
+    with fetch_progress("reading", len(recipe.runs) + len(recipe.labeled) + 1) as advance:
+        manifest = build_examples(recipe, out, lambda: advance(1))
     counts = manifest.counts
-    lines = [f"{'kind':<12}" + "".join(f"{split:>12}" for split in SPLITS)]
     kinds = [kind for kind in KINDS if any(kind in each for each in counts.values())]
-    lines += [f"{kind:<12}" + "".join(f"{counts[split].get(kind, 0):>12,}" for split in SPLITS) for kind in kinds]
+    print_columns([("kind", *SPLITS), *((kind, *(f"{counts[n].get(kind, 0):,}" for n in SPLITS)) for kind in kinds)])
     if manifest.test_from:
-        begin = map(formats.moment, (manifest.validation_from, manifest.test_from))
-        lines.append("validation from {}, test from {} UTC".format(*begin))
-    lines += [f"dropped {count:,}: {reason}" for reason, count in manifest.dropped.items()]
-    sys.stdout.write("\n".join([*lines, f"{out}\n"]))
+        say(f"validation from {moment(manifest.validation_from)}, test from {moment(manifest.test_from)} UTC")
+    say(*(f"dropped {count:,}: {reason}" for reason, count in manifest.dropped.items()), out)

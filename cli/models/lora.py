@@ -8,15 +8,14 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.models.takes import Takes, parse_takes
+from quorum.cli.models.evaluate import Takes, evaluate_and_print, parse_takes
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY
 from quorum.cli.options import refuse_options
+from quorum.cli.printing import fail, say
 from quorum.schemas.errors import ArchiveError, BookError
 
 if TYPE_CHECKING:
     from quorum.research.learning.lora.settings import Settings
-
-NO_PROPOSAL = 1
 
 
 def lora(
@@ -83,12 +82,11 @@ def lora(
         take=parse_takes(take),
     )
     if train_and_print(base, data, out, settings, threads):
-        sys.stdout.write(f"next: quorum models train evaluate {out} --data {data}\n")
+        say(f"next: quorum models train evaluate {out} --data {data}")
 
 
 def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] | None, threads: int | None) -> None:
     """Train with a version's base, settings and seed, and register the result. Exits 1 unless it measures better."""
-    from quorum.cli.models.evaluate import evaluate_and_print
     from quorum.research.learning import registry as versions
     from quorum.research.learning.card import CARD, read_card
     from quorum.research.learning.data.examples import read_manifest
@@ -105,12 +103,12 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
     if read_card(out).data_sha256 != digest:
         raise ArchiveError(f"{out}: contains a model that was trained on other examples; choose a new folder")
     if reason := objection(evaluate_and_print([out, old.folder], data, most).tables, str(out), str(old.folder)):
-        sys.stdout.write(f"No proposal: the new model {reason}. {name} stays.\n")
-        raise typer.Exit(NO_PROPOSAL)
+        say(f"No proposal: the new model {reason}. {name} stays.")
+        fail()
     new = versions.register(registry, out, old.family)
-    sys.stdout.write(
+    say(
         f"Proposal: {new.name} measured better than {name}. To start its trial in shadow mode, run\n"
-        f"  quorum models accept {new.name} BOOK.yaml --replaces MODEL --registry {registry}\n"
+        f"  quorum models accept {new.name} BOOK.yaml --replaces MODEL --registry {registry}"
     )
 
 
@@ -130,16 +128,16 @@ def train_and_print(base: str, data: Path, out: Path, settings: Settings, thread
             bar.update(task, completed=now.step, total=now.steps)
             if now.checks and (check := now.checks[-1]).step == now.step:
                 losses = f"loss {check.train_loss:.3f} in training, {check.validation_loss:.3f} in validation"
-                sys.stdout.write(f"step {now.step:,} of {now.steps:,}: {losses}\n")
+                say(f"step {now.step:,} of {now.steps:,}: {losses}")
                 sys.stdout.flush()
 
         checks, card = train_lora(base, data, out, settings, threads, on_step)
     if checks:
-        sys.stdout.write(f"kept the adapter of step {best_of(checks).step:,}; curves: {out / CURVES}\n")
+        say(f"kept the adapter of step {best_of(checks).step:,}; curves: {out / CURVES}")
     if card is None:
-        sys.stdout.write(f"{out / MERGED}: serve it with vLLM; Quorum writes GGUF and cards only for SmolLM models\n")
+        say(f"{out / MERGED}: serve it with vLLM; Quorum writes GGUF and cards only for SmolLM models")
     else:
-        sys.stdout.write(f"{out / card.file}\n")
+        say(out / card.file)
     return card is not None
 
 
@@ -160,4 +158,4 @@ def quantize(
     from quorum.research.learning.lora.serving import quantize as write
 
     path = out / write(model, out, to).file
-    sys.stdout.write(f"{path}: {path.stat().st_size / 1e6:,.0f} MB\n")
+    say(f"{path}: {path.stat().st_size / 1e6:,.0f} MB")

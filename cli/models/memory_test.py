@@ -11,6 +11,8 @@ import typer
 
 from quorum.cli.asking import exit_if_unanswered, print_estimate
 from quorum.cli.options import Archive, AsJson, End, Overrides, Start
+from quorum.cli.printing import emphasize, print_table, say, tell
+from quorum.collector import gc_paused
 from quorum.interrupt import stopped_by_interrupt
 from quorum.output import print_json
 from quorum.schemas.errors import BookError
@@ -47,7 +49,6 @@ def memory_test(
 
     Example: quorum models memory-test my.yaml --cutoff claude=2025-08-01 --cassette cassettes/my --estimate
     """
-    from quorum.collector import gc_paused
     from quorum.replay.cassette.find import Span
     from quorum.replay.progress import asking_progress, replay_progress
     from quorum.research.recall import asking
@@ -65,7 +66,7 @@ def memory_test(
         history = read_history(read, span, on_progress)
     plans = [plan_of(read, history, model, at, design) for model, at in cutoffs.items()]
     for model in (plan.model for plan in plans if not plan.after.cases):
-        sys.stderr.write(f"quorum: too little data follows the cut-off of {model!r}, so only its recall is tested\n")
+        tell(f"too little data follows the cut-off of {model!r}, so only its recall is tested")
     costs = asking.estimate(read, plans, cassette)
     if not as_json and (estimate or any(each.worst_usd for each in costs)):
         print_estimate(read, costs)
@@ -100,27 +101,16 @@ def _cutoffs(book: Book, options: list[str]) -> dict[str, int]:
 
 
 def _print(conclusions: list[Conclusion], horizon_min: int) -> None:
-    from rich import box
-    from rich.table import Table
-
-    from quorum.console import Console
-
-    console = Console()
     for each in conclusions:
         found = each.finding
-        console.print(each.sentence, style="bold", markup=False, highlight=False, soft_wrap=True)
-        for caution in each.cautions:
-            console.print(caution, markup=False, highlight=False, soft_wrap=True)
+        emphasize(each.sentence)
+        say(*each.cautions)
         before, after = _column(found.before, found.closed_before), _column(found.after, found.closed_after)
-        table = Table("", f"before {found.cutoff.removesuffix(' 00:00 UTC')}", "after", box=box.SIMPLE, padding=0)
-        for row in before | after:
-            table.add_row(row, before.get(row, "too few"), after.get(row, "too few"))
-        console.print(table)
-    console.print(
+        rows = ((row, before.get(row, "too few"), after.get(row, "too few")) for row in before | after)
+        print_table(("", f"before {found.cutoff.removesuffix(' 00:00 UTC')}", "after"), rows)
+    say(
         f"Edges are vote times return over {horizon_min:,} min (closed book: a day), in bps before costs, with 99 %"
-        " intervals (99.7 % for the wrong date and the closed book).",
-        highlight=False,
-        soft_wrap=True,
+        " intervals (99.7 % for the wrong date and the closed book)."
     )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 from pathlib import Path
 from typing import Annotated
@@ -11,6 +10,8 @@ import typer
 
 from quorum.cli.asking import exit_if_unanswered, print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start
+from quorum.cli.printing import say
+from quorum.collector import gc_paused
 from quorum.interrupt import stopped_by_interrupt
 from quorum.schemas.errors import BookError
 
@@ -35,7 +36,6 @@ def record(
 
     Example: quorum models record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
-    from quorum.collector import gc_paused
     from quorum.replay.cassette.find import Span, asked_outside, record_span
     from quorum.replay.cassette.find import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -62,8 +62,8 @@ def record(
         asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping)
     calls, cost = sum(asked.calls.values()), sum(asked.cost_usd.values())
     failures = len(asked.failed) + asked.unusable
-    sys.stdout.write(
+    say(
         f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"
-        f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers\n"
+        f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers"
     )
     exit_if_unanswered(asked)

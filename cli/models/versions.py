@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live.control import BOOK, OPERATOR, REASON, WAIT, send
-from quorum.cli.options import AsJson
+from quorum.cli.cluster import running_desk, send
+from quorum.cli.options import AsJson, BookName, BookOrRun, Operator, Reason, Wait, is_path
+from quorum.cli.printing import print_columns, say
 from quorum.envelope import envelope
+from quorum.output import print_json
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -33,7 +35,7 @@ def add_version(
     """
     from quorum.research.learning import registry as versions
 
-    sys.stdout.write(f"{versions.register(registry, trained, name).name}\n")
+    say(versions.register(registry, trained, name).name)
 
 
 def print_versions(registry: Path) -> None:
@@ -43,9 +45,9 @@ def print_versions(registry: Path) -> None:
 
     for name in names(registry):
         card = version(registry, name).card
-        sys.stdout.write(f"{name}  {card.base}, trained on data until {day(card.data_until)}\n")
+        say(f"{name}  {card.base}, trained on data until {day(card.data_until)}")
     if not names(registry):
-        sys.stdout.write(f"{registry} has no versions; `quorum models register DIR` adds one\n")
+        say(f"{registry} has no versions; `quorum models register DIR` adds one")
 
 
 def print_version(registry: Path, name: str) -> None:
@@ -64,8 +66,8 @@ def print_version(registry: Path, name: str) -> None:
     }
     for key, each in card.metrics.items():
         facts[key] = f"{each.value:.4g} ({each.low:.4g} to {each.high:.4g}) in {each.count:,} cases"
-    width = max(map(len, facts))
-    sys.stdout.write(f"{name}\n" + "".join(f"  {key:{width}}  {text}\n" for key, text in facts.items()))
+    say(name)
+    print_columns((f"  {key}", text) for key, text in facts.items())
 
 
 def accept(
@@ -85,23 +87,17 @@ def accept(
     from quorum.research.learning.registry import version
 
     add_candidate(book, version(registry, name), replaces)
-    sys.stdout.write(
+    say(
         f"{book}: {name} is a candidate to replace {replaces}; backtest the book, or start the trial with"
-        f" `quorum books apply {book}`\n"
+        f" `quorum books apply {book}`"
     )
 
 
-def status(
-    book: Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, or a run's path, such as ./run.")],
-    as_json: AsJson = False,
-) -> None:
+def status(book: BookOrRun, as_json: AsJson = False) -> None:
     """Show each candidate's stage and record, and what keeps it from a promotion.
 
     Example: quorum models status btc
     """
-    from quorum.cli.lessons.sources import is_path
-    from quorum.output import print_json
-
     if not is_path(book) and Path(book).is_dir():
         sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
     found = _of_run(Path(book)) if is_path(book) else _of_live(book)
@@ -123,13 +119,9 @@ def _of_run(folder: Path) -> list[Status]:
 
 def _of_live(name: str) -> list[Status]:
     from quorum.agents.rollout.agent import successor_of
-    from quorum.cli.cluster import cluster, loaded_registry, running_book
     from quorum.reports.pages.rollout import Status
-    from quorum.streams.ops.changes import present_state
 
-    kafka = cluster()
-    running_book(loaded_registry(kafka), name)
-    desk = present_state(kafka, name).running.desk
+    desk = running_desk(name)
     if desk is None:
         return []
     trials = desk.rollout.state.trials
@@ -148,11 +140,7 @@ def _of_live(name: str) -> list[Status]:
 
 
 def promote(
-    book: Annotated[str, BOOK],
-    model: Annotated[str, MODEL],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+    book: BookName, model: Annotated[str, MODEL], reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0
 ) -> None:
     """Move a candidate from shadow mode to a share of the questions, or on to a full vote.
 
@@ -167,11 +155,7 @@ def promote(
 
 
 def demote(
-    book: Annotated[str, BOOK],
-    model: Annotated[str, MODEL],
-    reason: Annotated[str, REASON] = "",
-    operator: Annotated[str, OPERATOR] = "",
-    wait_s: Annotated[float, WAIT] = 10.0,
+    book: BookName, model: Annotated[str, MODEL], reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0
 ) -> None:
     """Return a candidate to shadow mode at once.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from itertools import groupby
 from shlex import join
 from typing import TYPE_CHECKING, Annotated
@@ -11,7 +10,7 @@ import typer
 
 from quorum.cli.cluster import cluster
 from quorum.cli.options import refuse_options
-from quorum.schemas.errors import QuorumError
+from quorum.cli.printing import confirm, fail, say
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -51,23 +50,20 @@ def acl(
     users, kafka = users_of(user or []), cluster()
     if table or as_commands:
         refuse_options(ctx, "--table" if table else "--print", "apply", "yes", *(["user"] if table else []))
-        sys.stdout.writelines(f"{line}\n" for line in (table_lines() if table else command_lines(rules(kafka, users))))
+        say(*(table_lines() if table else command_lines(rules(kafka, users))))
         return
     if not apply:
         refuse_options(ctx, "a check without --apply", "yes")
     brokers = Cluster(kafka)
     topics = [kafka.name(topic.name) for topic in brokers.missing(brokers.partitions()[0])]
     found = compare(kafka, users)
-    sys.stdout.writelines(f"{line}\n" for line in _difference_lines(topics, found))
+    say(*_difference_lines(topics, found))
     has_changes = bool(topics or found.missing or found.extra)
     if not apply and (has_changes or found.wide):
-        raise typer.Exit(1)
+        fail()
     if not has_changes:
         return
-    if not yes:
-        if not sys.stdin.isatty():
-            raise QuorumError("changing ACLs needs confirmation; without a terminal, add --yes")
-        typer.confirm("Apply?", abort=True, err=True)
+    confirm("Apply?", "changing ACLs", yes=yes)
     create_topics(kafka)
     change(kafka, found)
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from pathlib import Path
 from typing import Annotated, get_args
 
 import typer
 
-from quorum.cli.options import refuse_options
+from quorum.cli.options import one_of, refuse_options
+from quorum.cli.printing import fail, print_table, say
 from quorum.schemas.errors import QuorumError
 
 
@@ -39,22 +39,19 @@ def alerts(
 
 
 def _show_routes(path: Path, book: str) -> None:
-    from rich.table import Table
-
     from quorum.connectors.alerts.routes import load_routes
-    from quorum.console import Console
     from quorum.schemas.events.notices import NoticeKind, Severity
     from quorum.streams.alerts.outbox import notice_of
 
     routes, now = load_routes(path), time.time_ns()
-    table = Table("kind", *get_args(Severity), box=None, pad_edge=False)
+    rows = []
     for kind in get_args(NoticeKind):
         cells = []
         for notice in (notice_of("", kind, severity, "", at=now, book=book) for severity in get_args(Severity)):
             names = [f"{name}{' (held)' * routes.holds(notice, name, now)}" for name in routes.channels_for(notice)]
             cells.append(", ".join(names) or "nobody")
-        table.add_row(kind, *cells)
-    Console().print(table)
+        rows.append((kind, *cells))
+    print_table(("kind", *get_args(Severity)), rows)
 
 
 def _send_test(path: Path, channel: str) -> None:
@@ -64,15 +61,13 @@ def _send_test(path: Path, channel: str) -> None:
     from quorum.streams.alerts.outbox import notice_of
 
     routes, now, failed = load_routes(path), time.time_ns(), False
-    if channel and channel not in routes.channels:
-        raise QuorumError(f"{path}: there is no channel {channel!r}; the channels are {', '.join(routes.channels)}")
     notice = notice_of(f"test/{now}", "other", "warning", "This is a test of the channel. Nothing is wrong.", at=now)
-    for name in [channel] if channel else routes.channels:
+    for name in [one_of(routes.channels, channel, "channel")] if channel else routes.channels:
         try:
             open_channel(routes.channels[name])(message_of(notice, now))
-            sys.stdout.write(f"{name}: accepted; check that it has arrived\n")
+            say(f"{name}: accepted; check that it has arrived")
         except QuorumError as error:
-            sys.stdout.write(f"{name}: FAILED: {error}\n")
+            say(f"{name}: FAILED: {error}")
             failed = True
     if failed:
-        raise typer.Exit(1)
+        fail()

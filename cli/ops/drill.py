@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 from typing import Annotated
 
 import typer
 
 from quorum.cli.cluster import cluster
+from quorum.cli.options import one_of
+from quorum.cli.printing import fail, print_columns, say
 from quorum.drills import DRILL_ADDRESS
 from quorum.schemas.errors import QuorumError
 
@@ -38,15 +39,13 @@ def drill(
     from quorum.testkit.drills.incidents import DRILLS
 
     if not name:
-        sys.stdout.writelines(f"{each:18}docs/runbook/{each}.md\n" for each in DRILLS)
-    elif name not in DRILLS or services:
-        raise QuorumError(
-            f"there is no drill {' '.join([name, *(services or ())])!r}; choose one of {', '.join(DRILLS)}"
-        )
-    else:
-        from quorum.testkit.drills.running import run_drill
+        print_columns((each, f"docs/runbook/{each}.md") for each in DRILLS)
+        return
+    incident = DRILLS[one_of(DRILLS, " ".join([name, *(services or ())]), "drill")]
+    from quorum.testkit.drills.running import run_drill
 
-        raise typer.Exit(0 if run_drill(cluster(), name, DRILLS[name]) else 1)
+    if not run_drill(cluster(), name, incident):
+        fail()
 
 
 def _ask(verb: str, services: list[str]) -> None:
@@ -65,5 +64,5 @@ def _ask(verb: str, services: list[str]) -> None:
         raise QuorumError("the drill has ended; close this shell, which still points at its namespace") from None
     if code == QuorumError.exit_code:
         raise QuorumError(text)
-    sys.stdout.write(f"{text}\n")
+    say(text)
     raise typer.Exit(code)

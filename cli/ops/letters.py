@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from quorum.cli.options import refuse_options
+from quorum.cli.printing import say
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -55,21 +55,18 @@ def _list(newest: int, *, duplicates: bool) -> None:
         listed.append(letter)
         if len(listed) == newest:
             break
-    if not listed:
-        sys.stdout.write("no dead letters\n")
-    for letter in reversed(listed):
-        sys.stdout.write(f"{line_of(letter)}\n")
+    say(*(map(line_of, reversed(listed)) if listed else ["no dead letters"]))
     if left_out:
-        sys.stdout.write(f"{left_out:,} duplicates not shown; --duplicates lists them\n")
+        say(f"{left_out:,} duplicates not shown; --duplicates lists them")
 
 
 def _show(position: str) -> None:
     for letter in _newest_first():
         if letter.position == position:
             more = len(letter.payload) - SHOWN_BYTES
-            sys.stdout.write(f"{line_of(letter)}\n{escaped(letter.payload[:SHOWN_BYTES])}\n")
+            say(f"{line_of(letter)}\n{escaped(letter.payload[:SHOWN_BYTES])}")
             if more > 0:
-                sys.stdout.write(f"... and {more:,} more bytes\n")
+                say(f"... and {more:,} more bytes")
             return
     raise QuorumError(f"no dead letter at {position}; `quorum ops letters` prints the newest")
 

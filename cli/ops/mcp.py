@@ -7,11 +7,9 @@ from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.options import refuse_options
-from quorum.cli.serve import PORT
+from quorum.cli.options import SERVE_URL, refuse_options
 from quorum.schemas.errors import QuorumError
 
-API = f"http://127.0.0.1:{PORT}"
 VARIABLE = "QUORUM_TOKEN"
 PORTS = {"venue": 3606, "analyst": 3607, "orchestrator": 3608}
 
@@ -21,7 +19,7 @@ def mcp(
     server: Annotated[Literal["venue", "analyst", "orchestrator"], typer.Argument(help="Server to run.")],
     api: Annotated[
         str, typer.Option(metavar="URL", help=f"Address of `quorum serve`. Its token is in {VARIABLE}.")
-    ] = API,
+    ] = SERVE_URL,
     also: Annotated[
         list[str] | None,
         typer.Option(metavar="NAME=URL", help=f"Another deployment, whose token is in {VARIABLE}_NAME; repeatable."),

@@ -10,8 +10,8 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.options import refuse_options
-from quorum.cli.serve import PORT
+from quorum.cli.options import SERVE_URL, Operator, one_of, refuse_options
+from quorum.cli.printing import say
 from quorum.schemas.errors import QuorumError
 
 NAME = typer.Argument(metavar="[NAME]", help="Who holds it; recorded in the log with each command.")
@@ -25,7 +25,7 @@ def token(
     days: Annotated[int, typer.Option(min=1, max=366, help="Days until the token expires.")] = 30,
     sign_as: Annotated[str, SIGN_AS] = "",
     link: Annotated[bool, typer.Option("--link", help="Print a link that logs one browser in.")] = False,
-    url: Annotated[str, typer.Option(help="With --link: the server's address.")] = f"http://127.0.0.1:{PORT}",
+    url: Annotated[str, typer.Option(help="With --link: the server's address.")] = SERVE_URL,
     read_only: Annotated[
         bool, typer.Option("--read-only", help="With --link: allow no commands, orders or what-ifs.")
     ] = False,
@@ -60,7 +60,7 @@ def token(
         _list()
 
 
-def key(operator: Annotated[str, typer.Option(help="Your operator name; default: your login name.")] = "") -> None:
+def key(operator: Operator = "") -> None:
     """Print your name and public key, for a book's `operators`.
 
     Creates a key pair if you have none. A book with operators accepts only commands signed by them. The signing key is
@@ -80,13 +80,11 @@ def key(operator: Annotated[str, typer.Option(help="Your operator name; default:
 def _issue(name: str, scope: list[str], days: int, sign_as: str) -> None:
     from quorum.api.security.credentials import SCOPES, Credentials
 
-    asked, credentials = set(scope), Credentials()
-    if unknown := sorted(asked.difference(SCOPES)):
-        raise QuorumError(f"--scope {unknown[0]} is not a scope; choose from {', '.join(sorted(SCOPES))}")
+    asked, credentials = {one_of(sorted(SCOPES), each, "scope") for each in scope}, Credentials()
     _check_names(name, sign_as)
     if any(each.name == name and each.kind == "token" for each in credentials.all()):
         raise QuorumError(f"the token {name} exists; choose another name, or run `quorum ops token {name} --revoke`")
-    sys.stdout.write(f"{credentials.issue('token', name, SCOPES.intersection(asked), days * 86_400, sign_as)}\n")
+    say(credentials.issue("token", name, SCOPES.intersection(asked), days * 86400, sign_as))
 
 
 def _link(name: str, url: str, sign_as: str, *, read_only: bool) -> None:
@@ -96,7 +94,7 @@ def _link(name: str, url: str, sign_as: str, *, read_only: bool) -> None:
     holder = name or getpass.getuser()
     _check_names(holder, sign_as)
     signer = sign_as or ("" if name else holder)
-    sys.stdout.write(f"{Credentials().link(origin_of(url), holder, READ_ONLY if read_only else SCOPES, signer)}\n")
+    say(Credentials().link(origin_of(url), holder, READ_ONLY if read_only else SCOPES, signer))
 
 
 def _list() -> None:
@@ -117,7 +115,7 @@ def _revoke(name: str) -> None:
         raise QuorumError("--revoke needs a NAME; `quorum ops token` lists the names")
     if not Credentials().revoke(name):
         raise QuorumError(f"no token, link or session is named {name!r}; see `quorum ops token`")
-    sys.stdout.write(f"{name} no longer has access\n")
+    say(f"{name} no longer has access")
 
 
 def _check_names(name: str, sign_as: str) -> None:

@@ -3,31 +3,28 @@
 from __future__ import annotations
 
 import shlex
-import sys
-from decimal import Decimal, InvalidOperation
 from pathlib import Path
 from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.live.alerting import run_alerts
-from quorum.cli.live.live import (
-    ArchiverOptions,
-    ComprehendOptions,
-    Every,
-    Host,
-    Lake,
-    Name,
-    Port,
-    ProcessorOptions,
-    Start,
-    run_roles,
-)
-from quorum.cli.options import Overrides, refuse_options
+from quorum.cli.live.live import Every, Host, Lake, Name, Port, Start
+from quorum.cli.options import Overrides, amount, one_of, refuse_options
+from quorum.cli.printing import say
 from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
 from quorum.schemas.errors import QuorumError
 
+_OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw", "shadow")
+_ONLY_FOR = {
+    **dict.fromkeys(("lake", "topics", "every_s"), ("archiver",)),
+    **dict.fromkeys(("comprehend", "per_day_usd"), ("sentiment",)),
+    **dict.fromkeys(_OF_AN_ACCOUNT, ("executor",)),
+    "start": ("sequencer", "bars", "sentiment"),
+    "feeds": ("feed",),
+    "overrides": ("sequencer", "desk", "gateway", "executor"),
+}
+"""Parameter to the roles that use it."""
 WithComprehend = Annotated[
     bool, typer.Option("--comprehend", help="Also measure sentiment with Amazon Comprehend; costs money.")
 ]
@@ -82,58 +79,60 @@ def worker(
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml
     """
-    paid = _comprehend_options(role, comprehend, per_day_usd)
-    if (venue or confirm or url or cannot_withdraw or shadow) and not (role == "executor" and subject and venue):
-        raise QuorumError("the options of an account need `quorum ops worker executor BOOK.yaml --venue NAME`")
-    _check_options(role, subject, feeds, lake, topics)
-    _refuse_unused(ctx, role, subject, overrides)
-    if role == "feed":
-        from quorum.cli.ops.feeding import run_feed
-
-        run_feed([subject] if subject else [], feeds, name, port, host)
-    elif role == "alerts":
-        run_alerts(Path(subject), name, port, host)
-    elif role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
-        run_roles((), name, port, host, start, ProcessorOptions(role, paid))
-    elif role == "archiver":
-        run_roles((), name, port, host, start, ArchiverOptions(lake, every_s, _known(topics or [])))
-    elif venue:
+    check_options(ctx)
+    if venue:
         from quorum.storage.book.files import inspect_book
 
         account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
         execute(inspect_book(Path(subject), overrides), account, name, port, host)
+        return
+    from quorum.cli.live.service import Service, feed_service
+    from quorum.schemas.topics import TOPICS
+    from quorum.streams.live import tune_interpreter
+
+    if role == "feed":
+        feed_service(subject, feeds or Path(), name, port, host).run()
+        return
+    cap = amount("--per-day-usd", per_day_usd) if comprehend else None
+    archived = tuple(one_of([each.name for each in TOPICS], topic, "topic") for topic in topics or ())
+    if role == "alerts":
+        Service(name, role, port, host).run_alerts(Path(subject))
+        return
+    if subject:
+        _trust(Path(subject), overrides or [], role)
+    tune_interpreter()
+    service = Service(name, role, port, host)
+    if role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
+        service.add_processor(role, start, cap)
+        service.run()
+    elif role == "archiver":
+        service.add_archiver(lake, every_s, archived)
+        service.run()
     else:
-        if subject:
-            _trust(Path(subject), overrides or [], role)
-        run_roles((role,), name, port, host, start, None)
+        service.run((role,), start)
 
 
-def _refuse_unused(ctx: typer.Context, role: str, subject: str, overrides: list[str] | None) -> None:
-    """Raise QuorumError if --set, --from or --every was given to a role that does not use it."""
-    if overrides and (not subject or role in ("feed", "alerts")):
-        raise QuorumError("--set changes the BOOK.yaml that a worker is given; name one, or omit --set")
-    if role not in ("sequencer", "bars", "sentiment"):
-        refuse_options(ctx, f"the role {role}", "start")
-    if role != "archiver":
-        refuse_options(ctx, f"the role {role}", "every_s")
-
-
-def _check_options(role: str, subject: str, feeds: Path | None, lake: str, topics: list[str] | None) -> None:
-    """Raise QuorumError if an option belongs to another role."""
+def check_options(ctx: typer.Context) -> None:
+    """Raise QuorumError if the role lacks an argument that it needs, or was given one that it does not use."""
+    given = ctx.params
+    role, subject = given["role"], given["subject"]
+    refuse_options(ctx, f"the role {role}", *(name for name, roles in _ONLY_FOR.items() if role not in roles))
     if subject and role in ("archiver", "bars", "sentiment"):
-        raise QuorumError(
-            f"unexpected argument {subject} for {role}; to start a book, run `quorum books apply BOOK.yaml`"
-        )
+        raise QuorumError(f"unexpected argument {subject} for {role}; `quorum books apply BOOK.yaml` starts a book")
+    if any(given[name] for name in _OF_AN_ACCOUNT) and not (subject and given["venue"]):
+        raise QuorumError("the options of an account need `quorum ops worker executor BOOK.yaml --venue NAME`")
     if role == "alerts" and not subject:
+        raise QuorumError("name the file with the routes: `quorum ops worker alerts ROUTES.yaml`")
+    if role == "feed" and not (subject and given["feeds"]):
         raise QuorumError(
-            "name the file with the routes: `quorum ops worker alerts ROUTES.yaml`; see docs/operations.md"
+            "name one feed and the file that defines it: `quorum ops worker feed NAME --feeds feeds.yaml`"
         )
-    if feeds is not None and role != "feed":
-        raise QuorumError(f"--feeds applies only to `quorum ops worker feed NAME`; omit it for {role}")
-    if role == "archiver" and not lake:
+    if role == "archiver" and not given["lake"]:
         raise QuorumError("the archiver needs a lake; add --lake FOLDER or --lake s3://BUCKET/PREFIX")
-    if role != "archiver" and (lake or topics):
-        raise QuorumError(f"--lake and --topics apply only to the archiver; omit them for {role}")
+    if given["overrides"] and not subject:
+        raise QuorumError("--set changes the BOOK.yaml that a worker is given; name one, or omit --set")
+    if given["comprehend"] != bool(given["per_day_usd"]):
+        raise QuorumError("--comprehend and --per-day-usd go together, as in --comprehend --per-day-usd 1")
 
 
 def _trust(path: Path, overrides: list[str], role: str) -> None:
@@ -146,32 +145,4 @@ def _trust(path: Path, overrides: list[str], role: str) -> None:
     trust_books([book])
     files = ", ".join(map(str, book.code)) or "none"
     apply = shlex.join(["quorum", "books", "apply", str(path), *(f"--set={each}" for each in overrides)])
-    sys.stdout.write(f"trusted Python files: {files}; to start or change the book, run `{apply}`\n")
-
-
-def _comprehend_options(role: str, comprehend: bool, per_day_usd: str) -> ComprehendOptions | None:
-    """Return the Comprehend client and its daily cap, or None if not requested. Raises QuorumError on bad options."""
-    if not comprehend and not per_day_usd:
-        return None
-    usage = "quorum ops worker sentiment --comprehend --per-day-usd 1"
-    if role != "sentiment" or not comprehend or not per_day_usd:
-        raise QuorumError(f"--comprehend and --per-day-usd go together, and only for the sentiment worker: {usage}")
-    try:
-        usd = Decimal(per_day_usd)
-    except InvalidOperation:
-        usd = Decimal(0)
-    if not usd.is_finite() or usd <= 0:
-        raise QuorumError(f"--per-day-usd {per_day_usd!r} must be an amount above 0, as in `{usage}`")
-    from quorum.connectors.models.comprehend import Comprehend
-
-    return ComprehendOptions(Comprehend(), usd)
-
-
-def _known(topics: list[str]) -> tuple[str, ...]:
-    from quorum.schemas.topics import TOPICS
-
-    names = [topic.name for topic in TOPICS]
-    unknown = [topic for topic in topics if topic not in names]
-    if unknown:
-        raise QuorumError(f"{unknown[0]!r} is not a topic; the topics are {', '.join(names)}")
-    return tuple(topics)
+    say(f"trusted Python files: {files}; to start or change the book, run `{apply}`")

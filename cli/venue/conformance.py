@@ -10,22 +10,21 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from decimal import Decimal, InvalidOperation
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Annotated, Self
 
 import typer
 
-from quorum.cli.options import Overrides, refuse_options
-from quorum.output import json_text
+from quorum.cli.options import AsJson, Overrides, amount, refuse_options
+from quorum.cli.printing import emphasize, fail, print_table, say
+from quorum.output import print_json
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.streams.kafka.settings import Kafka
     from quorum.testkit.conformance.requirements import Finding
 
-BROKEN = 1
 PAUSE_S = 0.5
 """Delay before a stopped executor is restarted."""
 SHOWN_BREACHES = 5
@@ -40,7 +39,7 @@ def conformance(
     price: Annotated[str, typer.Option(help="Order price; near the market price, if there is a market.")] = "100",
     quantity: Annotated[str, typer.Option(help="Order quantity; 0: a few lots.")] = "0",
     wait: Annotated[float, typer.Option(min=1, help="Seconds to wait for an answer.")] = 20.0,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON document.")] = False,
+    as_json: AsJson = False,
     overrides: Overrides = None,
 ) -> None:
     """Test your own executor with scripted orders.
@@ -60,32 +59,16 @@ def conformance(
         refuse_options(ctx, "--run, which restarts the executor itself", "restart_command")
     read = load_book(book, overrides)
     settings = Settings(
-        price=_amount("--price", price, above=True), quantity=_amount("--quantity", quantity), wait_s=wait
+        price=amount("--price", price), quantity=amount("--quantity", quantity, may_be_zero=True), wait_s=wait
     )
     with _topics() as kafka, _executor(kafka, run, restart_command) as restart:
-        findings = judge(*play(kafka, read, settings, restart, _print_scenario))
+        findings = judge(*play(kafka, read, settings, restart, lambda name: typer.echo(f"scenario: {name}", err=True)))
     if as_json:
-        import msgspec
-
-        sys.stdout.write(json_text([msgspec.to_builtins(finding) for finding in findings]))
+        print_json(findings)
     else:
         print_findings(findings)
     if any(finding.verdict == "broken" for finding in findings):
-        raise typer.Exit(BROKEN)
-
-
-def _print_scenario(scenario: str) -> None:
-    typer.echo(f"scenario: {scenario}", err=True)
-
-
-def _amount(option: str, text: str, *, above: bool = False) -> Decimal:
-    try:
-        value = Decimal(text)
-    except InvalidOperation:
-        value = Decimal("NaN")
-    if not value.is_finite() or value < 0 or (above and not value):
-        raise QuorumError(f"{option} {text}: must be a number {'above zero' if above else 'of at least zero'}")
-    return value
+        fail()
 
 
 @contextmanager
@@ -186,29 +169,20 @@ class Supervised:
 
 def print_findings(findings: Sequence[Finding]) -> None:
     """Print a table of the requirements, then each breach with its record, escaped."""
-    from rich.table import Table
     from rich.text import Text
 
-    from quorum.console import Console
     from quorum.streams.monitoring.logs import printable
 
     styles = {"kept": "green", "broken": "bold red", "not shown": "yellow"}
-    table = Table(box=None, padding=(0, 2, 0, 0), pad_edge=False)
-    for column in ("requirement", "result", "promise"):
-        table.add_column(column)
-    for finding in findings:
-        table.add_row(finding.requirement, Text(finding.verdict, style=styles[finding.verdict]), finding.promise)
-    console = Console()
-    console.print(table)
+    rows = ((each.requirement, Text(each.verdict, styles[each.verdict]), each.promise) for each in findings)
+    print_table(("requirement", "result", "promise"), rows)
     if any(finding.requirement == "readable" and finding.breaches for finding in findings):
-        console.print("The test ended at the first record that Quorum would refuse. Correct it and run the test again.")
+        say("The test ended at the first record that Quorum would refuse. Correct it and run the test again.")
     for finding in findings:
         for breach in finding.breaches[:SHOWN_BREACHES]:
             about = f" ({breach.scenario}, order {breach.order[:8]})" if breach.order else ""
-            console.print(Text(f"{finding.requirement}{about}: {printable(breach.text)}", style="red"))
+            emphasize(f"{finding.requirement}{about}: {printable(breach.text)}", style="red")
             if breach.record:
-                console.print(Text(f"    {breach.position}  {printable(breach.record)}"), soft_wrap=True)
+                say(f"    {breach.position}  {printable(breach.record)}")
         if len(finding.breaches) > SHOWN_BREACHES:
-            console.print(
-                f"{finding.requirement}: and {len(finding.breaches) - SHOWN_BREACHES} more (--json lists all)"
-            )
+            say(f"{finding.requirement}: and {len(finding.breaches) - SHOWN_BREACHES} more (--json lists all)")

@@ -27,30 +27,22 @@ class AccountOptions(NamedTuple):
 
 def execute(book: Book, options: AccountOptions, worker: str, port: int, host: str) -> None:
     """Run the executor of one account until a signal stops it."""
+    from quorum.cli.live.service import Service
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.worker import VenueExecutor, require_safe
     from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.denials import await_rights
-    from quorum.streams.kafka.settings import kafka_from
-    from quorum.streams.monitoring import logs
-    from quorum.streams.monitoring.health import Health, serve
-    from quorum.streams.shutdown import stop_on_signal
     from quorum.testkit.shadow import run_shadow
 
     name = chosen(book, options.venue)
-    credentials, kafka = credentials_of(book.accounts[name]), kafka_from()
+    credentials = credentials_of(book.accounts[name])
     if not options.shadow:
         _confirm(book, options)
-    worker = worker or f"{book.name}@{name}"
-    logs.configure(worker, secrets=[kafka.password, *credentials.secrets])
-    health, clock = Health(worker), SteadyClock()
-    with (
-        closing(open_venue(book, name, credentials, options.url, clock)) as venue,
-        stop_on_signal() as stopping,
-        serve(health, port, host),
-    ):
+    service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
+    kafka, health, clock = service.kafka, service.health, SteadyClock()
+    with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
         require_safe(venue, cannot_withdraw=options.cannot_withdraw)
         create_topics(kafka)
         if options.shadow:

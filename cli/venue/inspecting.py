@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from contextlib import closing
 from itertools import chain
@@ -13,6 +12,7 @@ import typer
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
 from quorum.cli.options import Overrides, refuse_options
+from quorum.cli.printing import fail, say
 from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
 
@@ -48,10 +48,10 @@ def check(
         markets = {market.instrument: market for market in opened.markets()}
         filters = (check_instrument(book, each, markets.get(each.id)) for each in opened.instruments)
         for subject, verdict, text in chain(access, *filters, check_holdings(book, name, opened, markets.values())):
-            sys.stdout.write(f"{verdict:8}{subject}: {text}\n")
+            say(f"{verdict:8}{subject}: {text}")
             verdicts.add(verdict)
     if verdicts & {"failed", "unsafe"}:
-        raise typer.Exit(1)
+        fail()
 
 
 def reconcile(
@@ -95,25 +95,23 @@ def reconcile(
         lines = restore(book.name, account, opened.instruments, opened.markets(), [*events, *missed]).lines
     for key, line in lines.items():
         if quantity := unprotected(line):
-            sys.stdout.write(f"warning: no stop rests at the venue for {quantity:f} {key}\n")
+            say(f"warning: no stop rests at the venue for {quantity:f} {key}")
     unbooked = list(filter(None, map(_unbooked, missed)))
     for difference in differences:
-        sys.stdout.write(
-            f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}\n"
-        )
+        say(f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}")
     for orphan in orphans:
-        sys.stdout.write(f"{orphan.about}, {orphan.key}: {orphan.text}\n  what to do: {orphan.advice}\n")
+        say(f"{orphan.about}, {orphan.key}: {orphan.text}\n  what to do: {orphan.advice}")
     for text in unbooked:
-        sys.stdout.write(f"not booked: {text}\n  what to do: let the executor run; it books this\n")
+        say(f"not booked: {text}\n  what to do: let the executor run; it books this")
     is_applied = account.other_holdings == running_book(registry, book.name).accounts[name].other_holdings
     if not is_applied:
-        sys.stdout.write(
+        say(
             f"not applied: {which} and the running book differ in `other_holdings`\n"
-            f"  what to do: run `quorum books apply {which}` and restart the executor; do not resume before that\n"
+            f"  what to do: run `quorum books apply {which}` and restart the executor; do not resume before that"
         )
     if any(each.halts or each.kind == "market" for each in differences) or orphans or unbooked or not is_applied:
-        raise typer.Exit(1)
-    sys.stdout.write(f"{book.name} and {name} agree; if a difference halted it: `quorum control resume {book.name}`\n")
+        fail()
+    say(f"{book.name} and {name} agree; if a difference halted it: `quorum control resume {book.name}`")
 
 
 def _unbooked(event: Event) -> str:

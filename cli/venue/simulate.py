@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from contextlib import ExitStack
 from decimal import Decimal
@@ -11,6 +10,7 @@ from typing import Annotated
 import typer
 from typer import Argument, Option
 
+from quorum.cli.options import pairs
 from quorum.schemas.errors import VenueError
 
 STEP_S = 1.0
@@ -78,10 +78,5 @@ def simulate(
 
 
 def _pairs(option: str, texts: list[str] | None) -> dict[str, Decimal]:
-    pairs = {}
-    for text in texts or ():
-        found = re.fullmatch(r"([^=]+)=(\d{1,12}(?:\.\d{1,8})?)", text)
-        if found is None:
-            raise VenueError(f"{option} {text}: write a name, = and a number with at most 8 decimals")
-        pairs[found[1]] = Decimal(found[2])
-    return pairs
+    found = pairs(option, texts, "a name, = and a number with at most 8 decimals", r"\d{1,12}(?:\.\d{1,8})?")
+    return {name: Decimal(number) for name, number in found.items()}

@@ -69,7 +69,7 @@ def test_tokens_are_issued_listed_and_revoked() -> None:
     assert Credentials().find("token", secret) is not None
     assert quorum("ops", "token").out.endswith("UTC  read,replay\n")
     assert "exists" in refusal("ops", "token", "bot")
-    assert "not a scope" in refusal("ops", "token", "other", "--scope", "admin")
+    assert "no scope 'admin'" in refusal("ops", "token", "other", "--scope", "admin")
     assert "not a valid name" in refusal("ops", "token", "other", "--sign-as", "../ann")
     assert quorum("ops", "token", "--revoke", "bot").code == 0
     assert Credentials().find("token", secret) is None

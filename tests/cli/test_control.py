@@ -10,7 +10,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from quorum.cli.live.control import send
+from quorum.cli.cluster import send
 from quorum.cli.live.pending import trade_line
 from quorum.cli.ops import letters
 from quorum.cli.ops.letters import escaped, line_of

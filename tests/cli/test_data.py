@@ -20,7 +20,7 @@ def holed(root: Path, key: str = BTC) -> Path:
 
 
 def words(text: str) -> str:
-    return " ".join(text.replace("│", " ").split())
+    return " ".join(text.split())
 
 
 def test_data_check_reports_gaps_and_fails_only_if_strict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

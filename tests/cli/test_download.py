@@ -43,7 +43,7 @@ def test_backfill_of_a_day_reports_new_rows_and_gaps(served: Served) -> None:
     market, into = served
     result = backfill(into)
     assert (result.code, result.err) == (0, "")
-    output = " ".join(result.out.replace("│", " ").split())
+    output = " ".join(result.out.split())
     assert "requested 2024-01-15T00:00:00Z to 2024-01-16T00:00:00Z" in output
     assert "binance has nothing before 2024-01-15T00:01:00Z" in output
     assert "1,437 new, in 1 files" in output

@@ -16,10 +16,10 @@ TWO = """feeds:
     ("arguments", "sentence"),
     [
         (("ops", "worker", "feed", "a"), "name one feed and the file that defines it"),
-        (("ops", "worker", "feed", "c", "--feeds", "{}"), "has no feed c; it defines a, b"),
+        (("ops", "worker", "feed", "c", "--feeds", "{}"), "no feed 'c'; the choices are: a, b"),
         (("ops", "worker", "feed", "b", "--feeds", "{}"), "exchange nowhere: not supported by ccxt"),
         (("ops", "worker", "feed", "a", "--feeds", "nowhere.yaml"), "nowhere.yaml: cannot be read"),
-        (("ops", "worker", "desk", "--feeds", "{}"), "--feeds applies only to `quorum ops worker feed NAME`"),
+        (("ops", "worker", "desk", "--feeds", "{}"), "--feeds does not apply to the role desk"),
     ],
 )
 def test_rejects_a_feed_that_cannot_run_in_one_sentence(

@@ -15,7 +15,7 @@ from typer.testing import CliRunner, Result
 
 from quorum.cli.main import app
 from quorum.connectors.importers.report import Report
-from quorum.schemas.errors import ArchiveError, BookError
+from quorum.schemas.errors import ArchiveError, QuorumError
 from tests.connectors.importers.files import bar_lines, contents, rows, text_file
 from tests.tiers import sampled
 
@@ -35,7 +35,7 @@ def bars(path: Path, *options: str) -> Result:
 
 def shown(result: Result) -> str:
     """Return the printed text without table borders and line breaks."""
-    return " ".join(result.stdout.replace("│", " ").split())
+    return " ".join(result.stdout.split())
 
 
 def test_importing_a_file_reports_and_archives_its_rows(tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_an_empty_time_range_passes_but_a_file_without_valid_rows_fails(tmp_path
 def test_a_bad_option_exits_2_with_one_sentence(tmp_path: Path, options: list[str], error: str) -> None:
     lines = bar_lines(0, 1).replace("1500000000", "2017-07-14T02:40").replace("1500000060", "2017-07-14T02:41")
     result = bars(text_file(tmp_path / "b.csv", lines), *options)
-    assert isinstance(result.exception, ArchiveError | BookError)
+    assert isinstance(result.exception, QuorumError)
     assert result.exception.exit_code == 2
     assert error in str(result.exception)
     assert "\n" not in str(result.exception)

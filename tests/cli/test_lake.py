@@ -54,8 +54,8 @@ def test_a_compacted_lake_still_verifies(lake: FolderStore) -> None:
 
 
 def test_status_lists_every_topic(lake: FolderStore) -> None:
-    rows = [line.split("│") for line in quorum("lake", "status", lake.where).out.splitlines() if line.startswith("│")]
-    shown = {row[1].strip(): [cell.strip() for cell in row[2:6]] for row in rows}
+    rows = map(str.split, quorum("lake", "status", lake.where).out.rpartition("─")[2].strip().splitlines())
+    shown = {row[0]: row[1:5] for row in rows}
     assert shown == {
         "control": ["1", "3", "27", "9"],
         "journal": ["1", "3", "27", "18"],

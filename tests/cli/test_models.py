@@ -67,11 +67,11 @@ def test_models_list_shows_kind_price_and_budget(path: Path) -> None:
     rows = [line.split() for line in result.out.splitlines()]
     assert rows[0] == "model kind model id price in/out caps parameters".split()
     assert rows[1] == "words vader - free - -".split()
-    assert rows[2][:-1] == "big openai large $2.5/$10 $0.1 a call, $1 a hour".split()
+    assert rows[2][:-1] == "big openai large $2.5/$10 $0.1 per call, $1 per hour".split()
     assert rows[3][:-1] == "own openai mine unknown -".split()
     assert len(rows[2][-1]) == 12
     assert rows[2][-1] != rows[3][-1]
-    assert rows[4] == "all models together: $5 a day".split()
+    assert rows[4] == "all models together: $5 per day".split()
 
 
 def test_models_test_reports_answer_tokens_and_cost(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -91,7 +91,7 @@ def test_models_test_exits_1_if_a_model_fails(path: Path, monkeypatch: pytest.Mo
     answering(monkeypatch, big=Failure(reason="unavailable", detail="503\x1b[2J"))
     result = quorum("models", "test", path, "--model", "big", "--yes")
     assert result.code == 1
-    assert "failed: unavailable: 503\\x1b[2J" in result.out
+    assert "failed: unavailable: 503\\u001b[2J" in result.out
 
 
 def test_free_models_are_tested_without_confirmation(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -110,7 +110,7 @@ def test_models_test_spends_nothing_without_yes_or_a_terminal(path: Path, monkey
 def test_rejects_an_unknown_or_unpriced_model_in_one_sentence(path: Path, tmp_path: Path) -> None:
     assert (
         refusal("models", "test", path, "--model", "huge")
-        == "book b has no model 'huge'; its models are big, own, words"
+        == "there is no model 'huge'; the choices are: big, own, words"
     )
     assert "the price of openai model 'mine' is unknown" in refusal("models", "test", path)
     bare = tmp_path / "bare.yaml"

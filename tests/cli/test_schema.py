@@ -102,7 +102,7 @@ def test_show_prints_the_published_schema(kind: type) -> None:
 def test_show_suggests_the_closest_event_name() -> None:
     assert str(refusal("barclosed")) == "there is no event 'barclosed'; did you mean BarClosed?"
     assert refusal("xyz").exit_code == 2
-    assert "the events are TradeTicked, QuoteTicked, BarClosed" in str(refusal("xyz"))
+    assert "the choices are: TradeTicked, QuoteTicked, BarClosed" in str(refusal("xyz"))
 
 
 def test_golden_events_pass_the_check_plain_or_gzipped(tmp_path: Path) -> None:

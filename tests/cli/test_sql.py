@@ -150,8 +150,8 @@ def test_lake_ddl_uses_the_location_of_the_lake() -> None:
     ("extra", "reason"),
     [
         (("book.yaml",), "unexpected argument book.yaml"),
-        (("--lake", "somewhere"), "apply only to the archiver"),
-        (("--topics", "ticks"), "apply only to the archiver"),
+        (("--lake", "somewhere"), "--lake does not apply"),
+        (("--topics", "ticks"), "--topics does not apply"),
     ],
 )
 @pytest.mark.parametrize("role", ["bars", "sentiment"])
@@ -176,9 +176,9 @@ def test_a_worker_refuses_an_option_that_its_role_would_ignore(role: str, option
     ],
 )
 def test_comprehend_requires_the_sentiment_role_and_a_daily_cap(options: tuple[str, ...]) -> None:
-    assert "--comprehend and --per-day-usd go together" in refusal("ops", "worker", *options)
+    assert "--comprehend" in refusal("ops", "worker", *options)
 
 
 @pytest.mark.parametrize("usd", ["0", "-1", "nan", "inf", "much"])
 def test_rejects_a_daily_cap_that_is_not_above_zero(usd: str) -> None:
-    assert "must be an amount above 0" in refusal("ops", "worker", "sentiment", "--comprehend", "--per-day-usd", usd)
+    assert "must be a number above zero" in refusal("ops", "worker", "sentiment", "--comprehend", "--per-day-usd", usd)

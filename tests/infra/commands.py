@@ -8,7 +8,7 @@ from typing import Any, get_args, get_type_hints
 import typer
 
 from quorum.cli.main import app
-from quorum.cli.ops.worker import _check_options, worker
+from quorum.cli.ops.worker import check_options, worker
 from quorum.streams.kafka.settings import Kafka, kafka_from
 
 COMMAND_LINE = typer.main.get_command(app)
@@ -20,10 +20,10 @@ def parse(arguments: Sequence[str]) -> dict[str, Any]:
     rest = list(arguments)
     while hasattr(command, "commands"):
         command = command.get_command(None, rest.pop(0))
-    found: dict[str, Any] = command.make_context("quorum", rest).params
+    context = command.make_context("quorum", rest)
     if list(arguments[:2]) == ["ops", "worker"]:
-        _check_options(*(found[name] for name in ("role", "subject", "feeds", "lake", "topics")))
-    return found
+        check_options(context)
+    return dict(context.params)
 
 
 def worker_roles() -> set[str]:

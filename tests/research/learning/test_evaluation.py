@@ -114,7 +114,7 @@ def test_scores_that_look_ahead_stay_off_the_card(
     assert "was not written by `quorum models train lora`" in refusal(
         "models", "train", "evaluate", tmp_path, "--data", data
     )
-    assert "is not KIND=N" in refusal("models", "train", "evaluate", tmp_path, "--data", data, "--take", "outcome=-1")
+    assert "write KIND=N" in refusal("models", "train", "evaluate", tmp_path, "--data", data, "--take", "outcome=-1")
     served = SimpleNamespace(read=lambda _: Reading({}, is_valid=False, prompt_tokens=1), forced=lambda _: CHANCES)
     monkeypatch.setattr(evaluate, "_served", lambda _: served)
     result = quorum("models", "train", "evaluate", tmp_path, "--data", data)

@@ -5,7 +5,7 @@ from gymnasium import register
 for _name, _continuous in (("quorum/Trading-v0", False), ("quorum/TradingContinuous-v0", True)):
     register(
         _name,
-        entry_point="quorum.research.gym.make:make",
-        vector_entry_point="quorum.research.gym.make:make_vec",
+        entry_point="quorum.research.gym.env:make",
+        vector_entry_point="quorum.research.gym.env:make_vec",
         kwargs={"continuous": _continuous},
     )

@@ -12,6 +12,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from quorum.replay.audit.log import shown
 from quorum.reports.measures.answers import Coverage
 from quorum.reports.measures.prices import PriceSampler
 from quorum.reports.pages.earnings import with_kept_earnings
@@ -103,7 +104,7 @@ def _difference(recorded: Path, rebuilt: Path) -> str:
     lines = zip_longest(actual.splitlines(), expected.splitlines(), fillvalue=b"")
     for number, (one, other) in enumerate(lines, 1):
         if one != other:
-            return f"line {number} is {_shown(one)} instead of {_shown(other)}"
+            return f"line {number} is {shown(one, 100)!r} instead of {shown(other, 100)!r}"
     return "its line endings differ"
 
 
@@ -117,8 +118,3 @@ def _table_difference(recorded: Path, rebuilt: Path) -> str:
         return f"it has {len(actual):,} rows of {', '.join(actual.column_names)} instead of {len(expected):,}"
     columns = [name for name in actual.column_names if not actual[name].equals(expected[name])]
     return f"the values of column {columns[0]} differ" if columns else ""
-
-
-def _shown(line: bytes) -> str:
-    text = line.decode(errors="replace").strip()
-    return repr(text if len(text) <= 100 else f"{text[:100]}…")  # noqa: PLR2004

@@ -19,8 +19,8 @@ import msgspec
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
 from quorum.connectors.files.unpacking import file_lines
-from quorum.replay.audit.log import Audited, CheckedLog
-from quorum.replay.audit.predictions import trusted_predictions
+from quorum.replay.audit.log import Audited, CheckedLog, Head
+from quorum.replay.audit.verdicts import trusted_predictions
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -52,12 +52,13 @@ def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -
     """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
     log = CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
     reports = log.set_aside("alerts", _is_report)
-    log.set_aside("books", _is_software)
+    log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"
     spans = list(_spans(RunDir(run_dir)))
     unproven: list[str] = []
     seq = 0
-    running = RunningBook(book.name, None if _holds_settings(journal) else book, runtime)
+    has_settings = isinstance(next(read_journal(journal), None), BookChangeRequested)
+    running = RunningBook(book.name, None if has_settings else book, runtime)
     for span in spans:
         if span.began and unproven:
             running.restore(span.began)
@@ -149,27 +150,13 @@ def _repeat(running: RunningBook, journal: Path, span: _Span, log: CheckedLog) -
     return seq
 
 
-def _holds_settings(journal: Path) -> bool:
-    first = next(read_journal(journal), None)
-    return isinstance(first, BookChangeRequested)
-
-
-class _Line(msgspec.Struct):
-    type: str
-    seq: int = 0
-
-
 def _is_report(line: bytes) -> bool:
     """Return whether an alert comes from the desk's host or from a part that reads no journal, not from an agent."""
     try:
-        alert = msgspec.json.decode(line, type=_Line)
+        alert = msgspec.json.decode(line, type=Head)
     except UNREADABLE:
         return False
     return alert.type == ProcessingFailed.__name__ or not alert.seq
-
-
-def _is_software(line: bytes) -> bool:
-    return line.startswith(b'{"type":"SoftwareChanged"')
 
 
 def read_journal(path: Path) -> Iterator[Event]:

@@ -36,7 +36,10 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     """Statements of the run that the audit cannot verify."""
 
 
-class _Numbered(msgspec.Struct):
+class Head(msgspec.Struct):
+    """The fields of a recorded event that an audit reads without decoding the rest."""
+
+    type: str = ""
     seq: int = 0
 
 
@@ -118,7 +121,7 @@ class CheckedLog:
         cut = " without its line break" if recorded + b"\n" == rebuilt else ""
         raise DivergedError(
             f"{topic}.jsonl differs at journal entry {event.seq}:"
-            f" recorded {_shown(recorded) or 'nothing'}{cut}, rebuilt {_shown(rebuilt)}"
+            f" recorded {shown(recorded) or 'nothing'}{cut}, rebuilt {shown(rebuilt)}"
         )
 
     def _equal(self, topic: str, block: bytes, lines: int) -> None:
@@ -132,7 +135,7 @@ class CheckedLog:
         last = 0
         for topic, file in self._files.items():
             while line := file.readline():
-                seq = msgspec.json.decode(line, type=_Numbered).seq
+                seq = msgspec.json.decode(line, type=Head).seq
                 if last_seq is not None and seq > last_seq:
                     file.seek(-len(line), SEEK_CUR)
                     break
@@ -161,7 +164,7 @@ class CheckedLog:
             if line:
                 raise DivergedError(
                     f"{topic}.jsonl contains an event that the run (up to journal entry {last_seq}) does not emit:"
-                    f" {_shown(line)}"
+                    f" {shown(line)}"
                 )
         sums = {topic: self._sum(topic) for topic in self._topics}
         if (self._root / SUMS).read_bytes() != sums_text(sums).encode():
@@ -179,6 +182,7 @@ class CheckedLog:
             return file_digest(file, "sha256").hexdigest()
 
 
-def _shown(line: bytes) -> str:
+def shown(line: bytes, most: int = MAX_SHOWN) -> str:
+    """Return the start of a file's line, for an error."""
     text = line.decode(errors="replace").strip()
-    return text if len(text) <= MAX_SHOWN else f"{text[:MAX_SHOWN]}…"
+    return text if len(text) <= most else f"{text[:most]}…"

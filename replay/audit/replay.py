@@ -7,6 +7,7 @@ from contextlib import ExitStack, closing
 from io import SEEK_END
 from itertools import islice
 from pathlib import Path
+from typing import get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -15,8 +16,7 @@ from quorum.agents.frame import Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.audit.figures import Stated, check_figures
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError
-from quorum.replay.audit.predictions import JournaledPredictions, trusted_predictions
-from quorum.replay.audit.verdicts import AuditGateway
+from quorum.replay.audit.verdicts import AuditGateway, JournaledPredictions, trusted_predictions
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.engine import ARCHIVED
 from quorum.replay.run import run_facts
@@ -26,15 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, StoppedError
-from quorum.schemas.events.execution import (
-    FundingPaid,
-    OrderAccepted,
-    OrderCanceled,
-    OrderExpired,
-    OrderFilled,
-    OrderRejected,
-    PositionAdjusted,
-)
+from quorum.schemas.events.execution import Booking, OrderAnswer
 from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.storage.archive.files import Place
@@ -42,8 +34,6 @@ from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import EARNINGS, RunDir
-
-FILLS = (OrderAccepted, OrderRejected, OrderFilled, OrderCanceled, OrderExpired, FundingPaid, PositionAdjusted)
 
 
 class Repeated:
@@ -170,7 +160,7 @@ class Repeated:
     def _found(self, made: tuple[str, ...], *, ended_early: bool) -> Audited:
         """Return what was compared, what that proves, and what it does not prove."""
         archive, trusted = self._source.root, self._gateway.trusted
-        texts, fills = self._count(*ARCHIVED), self._count(*FILLS)
+        texts, fills = self._count(*ARCHIVED), self._count(*get_args(OrderAnswer | Booking))
         verdicts = self._count(VerdictGiven, VerdictFailed) - trusted.total()
         derived = sum(self._log.lines[topic] for topic in DERIVED_TOPICS)
         proven = [

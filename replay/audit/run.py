@@ -16,7 +16,6 @@ from quorum.connectors.store.protocol import place_of
 from quorum.replay.audit.live import audit_live
 from quorum.replay.audit.log import Audited
 from quorum.replay.audit.replay import Repeated
-from quorum.schemas.book.book import Book
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -39,7 +38,10 @@ def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()
     log_mode = run.log_mode()
     if log_mode != "full":
         raise ArchiveError(f"{run_dir}: {NOT_AUDITABLE[log_mode]}; replay the book with --log full")
-    book, replayed, counts = _book(run), Replayed.read(run_dir), run.counts(JOURNAL)
+    book = run.book()
+    for field, wrong in contradictions(book):
+        raise ArchiveError(f"{run.root / BOOK}: {wrong}, at `{field}`")
+    replayed, counts = Replayed.read(run_dir), run.counts(JOURNAL)
     is_live = any(kind.__name__ in counts for kind in MARKET_EVENTS)
     place = archive
     if archive is None and replayed is not None and not is_live:
@@ -55,10 +57,3 @@ def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()
         if place is None or is_live:
             return audit_live(run_dir, book, runtime, opened)
         return Repeated(run, book, runtime, replayed, place, counts, opened).audited()
-
-
-def _book(run: RunDir) -> Book:
-    book = run.book()
-    for field, wrong in contradictions(book):
-        raise ArchiveError(f"{run.root / BOOK}: {wrong}, at `{field}`")
-    return book

@@ -1,7 +1,8 @@
-"""The model gateway of an audit: computes each verdict again, or looks it up in the source that the run used.
+"""Where an audit gets the answers of voters and of a `@model`. The model is never run: its answers are in the journal.
 
-If neither is possible, the run's own verdict is taken on trust, and counted. Its envelope is always rebuilt: which
-model answered what, and when, follows from the question and the latency.
+Each verdict is computed again, or looked up in the source that the run used. If neither is possible, the run's own
+verdict is taken on trust, and counted. Its envelope is always rebuilt: which model answered what, and when, follows
+from the question and the latency.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from quorum.agents.frame import Frame
 from quorum.connectors.store.protocol import place_of
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, as_answer_to, failed, load_asked, parameters_of
@@ -20,11 +22,13 @@ from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.reports.measures.answers import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.predictions import PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.archive.files import Place
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import REPLAYED, RunDir
+from quorum.strategies.model.predictor import LATENCY_NS
 
 NEVER_MS = 10 * 365 * 86_400_000
 """Latency of an answer that would have arrived after the end of the run."""
@@ -122,3 +126,32 @@ def _is_unchanged(replayed: Replayed, run: Path, archive: Place) -> bool:
     if isinstance(place, str):
         return place == archive
     return place.exists() and place.resolve() != run.resolve() and log_sha256_of(place) == replayed.verdicts_sha256
+
+
+class JournaledPredictions:
+    """The answers of a replay. See `replay.ports.Predictor`."""
+
+    def __init__(self, run: RunDir) -> None:
+        """Open the journal."""
+        self._rest: Iterator[Prediction] = run.events(JOURNAL, PositionPredicted, PredictionFailed)
+        self._next = next(self._rest, None)
+
+    def answers(self, frame: Frame) -> Iterator[Prediction]:
+        """Yield the answers up to the end of a frame, each at the time at which a replay would have it."""
+        while self._next is not None and self._next.occurred_at <= frame.observed_at[-1]:
+            yield replace(self._next, observed_at=self._next.occurred_at + LATENCY_NS)
+            self._next = next(self._rest, None)
+
+    def snapshot(self) -> bytes:
+        """Refuse: an audit always starts at the beginning."""
+        raise NotImplementedError
+
+    def restore(self, data: bytes) -> None:
+        """Refuse, like `snapshot`."""
+        raise NotImplementedError
+
+
+def trusted_predictions(counts: Mapping[str, int]) -> Iterator[str]:
+    """Yield what an audit takes on trust of a model, given the journal's entries by type."""
+    if count := counts.get(PositionPredicted.__name__, 0) + counts.get(PredictionFailed.__name__, 0):
+        yield f"{count:,} answers of the book's @model, which an audit never runs"

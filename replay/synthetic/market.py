@@ -19,18 +19,9 @@ import pyarrow.compute as pc
 
 from quorum.connectors.archive import folders as archive
 from quorum.replay.synthetic import press
-from quorum.replay.synthetic.scenario import (
-    COMMON,
-    GAPS,
-    MINUTES,
-    OWN,
-    REGIME,
-    TICKS,
-    Scenario,
-    day_start_ns,
-)
-from quorum.replay.synthetic.ticks import trades_and_quotes
+from quorum.replay.synthetic.scenario import COMMON, GAPS, MINUTES, OWN, REGIME, TICKS, Scenario, day_start_ns
 from quorum.replay.synthetic.walk import (
+    PRICE_DECIMALS,
     VOLUME_DECIMALS,
     Bars,
     Floats,
@@ -39,9 +30,11 @@ from quorum.replay.synthetic.walk import (
     bars_through,
     bell,
     compounded,
+    market_table,
     rows_of,
+    to_price,
 )
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, base_of
 
 KINDS = ("bars", "trades", "quotes", "tweets", "news")
 FIRST_PRICES = {"BTC": 40_000.0, "ETH": 2_400.0}
@@ -162,3 +155,49 @@ def _traded(scenario: Scenario, index: int, day: int) -> Mask:
     if day % OUTAGE_EVERY_DAYS == OUTAGE_EVERY_DAYS - 1:
         traded[OUTAGE_AT_MIN : OUTAGE_AT_MIN + OUTAGE_MIN] = False
     return traded
+
+
+TRADES_PER_BAR = 8
+SPREAD_STEPS = 3
+"""Maximum distance of a quote from the last trade, in price steps."""
+
+
+def trades_and_quotes(bars: Bars, key: str, rng: np.random.Generator) -> tuple[pa.Table, pa.Table]:
+    """Return trades from which each bar could have been built, and a quote 1 ms after each, in archive columns."""
+    n = len(bars.closed_at)
+    shape = (n, TRADES_PER_BAR)
+    steps = np.arange(TRADES_PER_BAR)
+    opened = bars.closed_at - NS_PER_MIN
+    at = opened[:, None] + ((steps + rng.random(shape)) * (NS_PER_MIN // TRADES_PER_BAR)).astype(np.int64)
+    numbers = (opened[:, None] // NS_PER_MIN) * TRADES_PER_BAR + steps
+    prices = _path(bars, rng.random(shape))
+    sizes = np.maximum(
+        np.round(bars.volume[:, None] / TRADES_PER_BAR * (0.5 + rng.random(shape)), VOLUME_DECIMALS), 0.001
+    )
+    moves = np.diff(prices.ravel(), prepend=prices[:1, 0])
+    trades = {
+        "price": prices.ravel(),
+        "size": sizes.ravel(),
+        "side": np.where(moves < 0.0, -1, 1).astype(np.int8),
+    }
+    step = 10.0**-PRICE_DECIMALS
+    width = np.floor(1.0 + SPREAD_STEPS * rng.random(shape)) * step
+    quotes = {
+        "bid": to_price(prices - width).ravel(),
+        "ask": to_price(prices + width).ravel(),
+        "bid_size": np.round(1.0 + 20.0 * rng.random(n * TRADES_PER_BAR), VOLUME_DECIMALS),
+        "ask_size": np.round(1.0 + 20.0 * rng.random(n * TRADES_PER_BAR), VOLUME_DECIMALS),
+    }
+    return (
+        market_table("trades", key, numbers.ravel(), at.ravel(), trades),
+        market_table("quotes", key, numbers.ravel(), at.ravel() + NS_PER_MS, quotes),
+    )
+
+
+def _path(bars: Bars, noise: Floats) -> Floats:
+    """Return prices that lead from open to close and stay within the bar's range."""
+    way = np.arange(TRADES_PER_BAR) / (TRADES_PER_BAR - 1)
+    line = bars.open[:, None] + (bars.close - bars.open)[:, None] * way
+    stray = (bars.high - bars.low)[:, None] * (noise - 0.5)
+    stray[:, 0] = stray[:, -1] = 0.0
+    return to_price(np.clip(line + stray, bars.low[:, None], bars.high[:, None]))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import NamedTuple
 
 import numpy as np
@@ -85,13 +84,7 @@ def news(scenario: Scenario, index: int, day: int) -> pa.Table:
         Text(story.minute + rng.random(), stories.headline(rng, base, story.tone))
         for story in stories_of(scenario, index, day)
     ]
-    fields: dict[str, Callable[[Text], object]] = {
-        "source": lambda t: t.message.source,
-        "title": lambda t: t.message.text,
-        "text": lambda _: "",
-        "url": lambda _: "",
-    }
-    return _table(scenario, index, day, "news", texts, fields)
+    return _table(scenario, index, day, "news", texts)
 
 
 def tweets(scenario: Scenario, index: int, day: int) -> pa.Table:
@@ -105,15 +98,7 @@ def tweets(scenario: Scenario, index: int, day: int) -> pa.Table:
             texts.append(_post(rng, over + rng.random(), stories.aftermath(rng, base, story.tone)))
     if scenario.fake_news and index == 0 and day == scenario.attack_day:
         texts += [_bot(rng, base) for _ in range(ATTACK_POSTS)]
-    fields: dict[str, Callable[[Text], object]] = {
-        "author": lambda t: t.message.source,
-        "text": lambda t: t.message.text,
-        "followers": lambda t: t.followers,
-        "retweets": lambda t: t.retweets,
-        "is_retweet": lambda _: False,
-        "url": lambda _: "",
-    }
-    return _table(scenario, index, day, "tweets", texts, fields)
+    return _table(scenario, index, day, "tweets", texts)
 
 
 def _chatter(rng: np.random.Generator, base: str) -> Text:
@@ -130,24 +115,13 @@ def _bot(rng: np.random.Generator, base: str) -> Text:
     return Text(minute, stories.fake(rng, base), followers=int(rng.random() * 40), retweets=int(rng.random() * 9))
 
 
-def _table(
-    scenario: Scenario,
-    index: int,
-    day: int,
-    kind: str,
-    texts: list[Text],
-    fields: dict[str, Callable[[Text], object]],
-) -> pa.Table:
-    """Return the texts as a table. Each is observed 0.5 to 3 seconds after it is posted."""
-    rng = scenario.rng(PRESS, index, day, 3)
-    texts = sorted(texts)
-    instrument = scenario.instruments[index]
-    occurred = [day_start_ns(day) + int(text.minute * NS_PER_MIN) for text in texts]
-    columns: dict[str, list[object]] = {
-        "id": [f"synthetic-{scenario.seed}/{instrument}/{kind}/{day}-{n}" for n in range(len(texts))],
-        "key": [base_of(instrument)] * len(texts),
-        "occurred_at": list(occurred),
-        "observed_at": [at + int((0.5 + 2.5 * rng.random()) * NS_PER_S) for at in occurred],
-    }
-    columns |= {name: [value(text) for text in texts] for name, value in fields.items()}
-    return pa.table(columns, schema=SCHEMAS[kind])
+def _table(scenario: Scenario, index: int, day: int, kind: str, texts: list[Text]) -> pa.Table:
+    """Return the texts as a table of news or tweets. Each is observed 0.5 to 3 seconds after it is posted."""
+    rng, instrument, rows = scenario.rng(PRESS, index, day, 3), scenario.instruments[index], []
+    for n, (minute, (source, text), followers, retweets) in enumerate(sorted(texts)):
+        at = day_start_ns(day) + int(minute * NS_PER_MIN)
+        row = {"id": f"synthetic-{scenario.seed}/{instrument}/{kind}/{day}-{n}", "key": base_of(instrument), "url": ""}
+        times = {"occurred_at": at, "observed_at": at + int((0.5 + 2.5 * rng.random()) * NS_PER_S)}
+        tweet = {"author": source, "text": text, "followers": followers, "retweets": retweets, "is_retweet": False}
+        rows.append(row | times | (tweet if kind == "tweets" else {"source": source, "title": text, "text": ""}))
+    return pa.Table.from_pylist(rows, schema=SCHEMAS[kind])

@@ -7,7 +7,7 @@ does not. A longer walk begins with the same bars as a shorter one.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -109,32 +109,22 @@ def walk(bars: int, seed: int) -> Iterator[Bars]:
 
 def rows_of(bars: Bars, rows: slice | Mask) -> Bars:
     """Return the selected rows."""
-    return Bars(
-        closed_at=bars.closed_at[rows],
-        open=bars.open[rows],
-        high=bars.high[rows],
-        low=bars.low[rows],
-        close=bars.close[rows],
-        volume=bars.volume[rows],
-    )
+    return Bars._make(column[rows] for column in bars)
+
+
+def market_table(kind: str, key: str, numbers: Ints, at: Ints, values: Mapping[str, object]) -> pa.Table:
+    """Return bars, trades or quotes of one instrument as a table in archive columns."""
+    keys = pa.DictionaryArray.from_arrays(pa.array(np.zeros(len(at), np.int32)), pa.array([key]))
+    columns = {"key": keys, "number": numbers, "occurred_at": at, "observed_at": at, **values}
+    return pa.table(columns, schema=SCHEMAS[kind])
 
 
 def bars_table(bars: Bars, key: str, bar_min: int = 1) -> pa.Table:
     """Return bars as a table in archive columns."""
-    n = len(bars.closed_at)
-    columns = {
-        "key": pa.DictionaryArray.from_arrays(pa.array(np.zeros(n, np.int32)), pa.array([key])),
-        "number": bars.closed_at - bar_min * NS_PER_MIN,
-        "occurred_at": bars.closed_at,
-        "observed_at": bars.closed_at,
-        "open": bars.open,
-        "high": bars.high,
-        "low": bars.low,
-        "close": bars.close,
-        "volume": bars.volume,
-        "interval_ns": np.full(n, bar_min * NS_PER_MIN),
-    }
-    return pa.table(columns, schema=SCHEMAS["bars"])
+    lengths = np.full(len(bars.closed_at), bar_min * NS_PER_MIN)
+    return market_table(
+        "bars", key, bars.closed_at - lengths, bars.closed_at, {**bars._asdict(), "interval_ns": lengths}
+    )
 
 
 def write_bars(path: Path, rows: int, seed: int, key: str = "WALK/USD@synthetic") -> None:
@@ -142,11 +132,7 @@ def write_bars(path: Path, rows: int, seed: int, key: str = "WALK/USD@synthetic"
     path.parent.mkdir(parents=True, exist_ok=True)
     times = dict.fromkeys(("number", "occurred_at", "observed_at"), "DELTA_BINARY_PACKED")
     with pq.ParquetWriter(
-        path,
-        SCHEMAS["bars"],
-        compression="zstd",
-        use_dictionary=["key", "interval_ns"],
-        column_encoding=times,
+        path, SCHEMAS["bars"], compression="zstd", use_dictionary=["key", "interval_ns"], column_encoding=times
     ) as file:
         for block in walk(rows, seed):
             file.write_table(bars_table(block, key), ROW_GROUP_ROWS)

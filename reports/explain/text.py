@@ -16,9 +16,8 @@ from quorum.reports.explain.describe import (
     one_line,
 )
 from quorum.reports.explain.evidence import Answer, Evidence, Signal
-from quorum.reports.explain.misses import Miss
 from quorum.reports.explain.verdict import Call, Cited, Why
-from quorum.reports.explain.why_not import WhyNot
+from quorum.reports.explain.why_not import Miss, WhyNot
 from quorum.schemas.events.verdicts import ModelCallEnded, TextPart, VerdictGiven
 
 INDENT = "  "

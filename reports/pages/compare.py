@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from decimal import localcontext
 from pathlib import Path
 from typing import NamedTuple
@@ -15,7 +15,7 @@ from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.answers import Coverage
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.measures.trades import parse_iso
-from quorum.reports.pages.results import Ended, Results, Summary, read_results
+from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import UNREADABLE
@@ -97,12 +97,15 @@ def compare(a: Finished, b: Finished) -> Compared:
         for place, in_a, in_b in differences(a.book, b.book)
         if place != "archive" and not place.endswith(".source")  # data and code are compared by their digests
     ]
-    metrics = []
-    for name in METRICS:
-        one, other = a.summary.metrics.get(name), b.summary.metrics.get(name)
-        metrics.append(MetricPair(name, one, other, None if one is None or other is None else round(other - one, 6)))
+    metrics = metric_pairs(METRICS, a.summary.metrics, b.summary.metrics)
     own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *_unanswered(run))]
     return Compared(settings, metrics, [*_unlike(a.summary, b.summary), *own])
+
+
+def metric_pairs(names: Iterable[str], a: Values, b: Values) -> list[MetricPair]:
+    """Return these metrics of two results side by side."""
+    found = ((name, a.get(name), b.get(name)) for name in names)
+    return [MetricPair(name, x, y, None if x is None or y is None else round(y - x, 6)) for name, x, y in found]
 
 
 def shown(value: object) -> str:

@@ -27,13 +27,13 @@ from quorum.research.earnings.coalitions import NOBODY, Played, Silent, changed_
 from quorum.research.luck.choice import hindsight_caveats
 from quorum.research.luck.verdict import MIN_TRADES
 from quorum.schemas.book.book import Book
+from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.errors import BookError
 from quorum.storage.archive.files import Place
 
 MAX_VOTERS = 10
 ORDERS_LISTED = 2_400
 """Maximum number of changed orders that the voters' steps list together."""
-DOLLARS = frozenset({"USD", "USDC", "USDT"})
 Advance = Callable[[int], None]
 
 

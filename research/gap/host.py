@@ -20,12 +20,10 @@ from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK
 from quorum.research.gap.account import Account
-from quorum.research.gap.inputs import Inputs
-from quorum.research.gap.market import FRAME_ROWS, Market
-from quorum.research.gap.session import Session, Timed
+from quorum.research.gap.inputs import Inputs, Voters
+from quorum.research.gap.session import FRAME_ROWS, Market, Session, Timed
 from quorum.research.gap.steps import Step
 from quorum.research.gap.venue import Reports, Venue
-from quorum.research.gap.voters import Voters
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import ClockTicked, TradeConfirmed, TradeDeclined, clock_id
 from quorum.schemas.events.decisions import ConfirmationRequested

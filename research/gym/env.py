@@ -1,21 +1,27 @@
-"""Episodes behind Gymnasium's two interfaces."""
+"""Episodes behind Gymnasium's interface, built from the arguments of `gymnasium.make` and `make_vec`."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from datetime import date
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
 from gymnasium import Env, spaces
 from gymnasium.error import InvalidAction, ResetNeeded
-from gymnasium.vector import AutoresetMode, VectorEnv
-from gymnasium.vector.utils import batch_space
+from gymnasium.vector import SyncVectorEnv
 
-from quorum.research.gym.episode import Episode, Info, Step
+from quorum.research.backtest import sources_of
+from quorum.research.books import BookLike, Location, changed_settings
+from quorum.research.gym.episode import POLICY, Episode, Info, Step
 from quorum.research.gym.market import Market
 from quorum.research.gym.observation import Observation, observation_space
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import with_values
+from quorum.schemas.errors import BookError
+from quorum.storage.book.files import build_book
+from quorum.strategies.model.predictor import LATENCY_NS
 
 POSITIONS = {0: -1.0, 1: 0.0, 2: 1.0}
 """What each discrete action asks for: short, flat, long."""
@@ -68,57 +74,50 @@ class TradingEnv(Env[Observation, Any]):
         return self._episode.step(self.task.position(action))
 
 
-class TradingVectorEnv(VectorEnv[Observation, Any, Any]):
-    """Many books on one copy of the market. An episode that has ended starts again at the next step."""
-
-    def __init__(self, task: Task, num_envs: int) -> None:
-        """Declare the spaces."""
-        self.metadata = {"autoreset_mode": AutoresetMode.NEXT_STEP}
-        self.task, self.num_envs = task, num_envs
-        self._envs = [TradingEnv(task) for _ in range(num_envs)]
-        self._is_over = np.zeros(num_envs, np.bool_)
-        self.single_observation_space = self._envs[0].observation_space
-        self.single_action_space = self._envs[0].action_space
-        self.observation_space = batch_space(self.single_observation_space, num_envs)
-        self.action_space = batch_space(self.single_action_space, num_envs)
-
-    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Observation, Info]:
-        """Start all episodes, the i-th with `seed + i`."""
-        if options:
-            raise ValueError('reset takes no options; for a reset_mask, use vectorization_mode="sync"')
-        super().reset(seed=seed)
-        started = [env.reset(seed=None if seed is None else seed + i) for i, env in enumerate(self._envs)]
-        self._is_over[:] = False
-        observations, infos = zip(*started, strict=True)
-        return _stacked(observations), _columns(infos)
-
-    def step(self, actions: Sequence[object]) -> tuple[Observation, Any, Any, Any, Info]:
-        """Advance each book by one candle."""
-        if len(actions) != self.num_envs:
-            raise InvalidAction(f"{self.num_envs} environments need one action each, not {len(actions)}")
-        steps = [
-            _restarted(env) if is_over else env.step(action)
-            for env, action, is_over in zip(self._envs, actions, self._is_over, strict=True)
-        ]
-        observations, rewards, terminated, truncated, infos = zip(*steps, strict=True)
-        self._is_over[:] = np.logical_or(terminated, truncated)
-        return _stacked(observations), np.array(rewards), np.array(terminated), np.array(truncated), _columns(infos)
+_OF_VOTES = ("models", "analysts", "consensus", "budget")
 
 
-def _restarted(env: TradingEnv) -> Step:
-    observation, info = env.reset()
-    return observation, 0.0, False, False, info
+def make(**arguments: Any) -> TradingEnv:
+    """Return one environment. The arguments are those of `task_of`."""
+    return TradingEnv(task_of(**arguments))
 
 
-def _stacked(observations: Sequence[Observation]) -> Observation:
-    parts = {name: tuple(each[name] for each in observations) for name in observations[0]}
-    return {name: part if name == "news" else np.array(part) for name, part in parts.items()}
+def make_vec(num_envs: int, **arguments: Any) -> SyncVectorEnv:
+    """Return environments that share one copy of the market."""
+    if num_envs < 1:
+        raise BookError(f"num_envs cannot be {num_envs}; use 1 or more")
+    return SyncVectorEnv([partial(TradingEnv, task_of(**arguments))] * num_envs)
 
 
-def _columns(infos: Sequence[Info]) -> Info:
-    """Return a column for each name, and under `_name` the mask that Gymnasium's wrappers expect."""
-    columns: Info = {}
-    for name, value in infos[0].items():
-        columns[name] = np.array([info[name] for info in infos], object if isinstance(value, str) else None)
-        columns[f"_{name}"] = np.ones(len(infos), np.bool_)
-    return columns
+def task_of(
+    book: BookLike | None = None,
+    *,
+    continuous: bool = False,
+    episode_steps: int | None = None,
+    decision_ms: int = LATENCY_NS // NS_PER_MS,
+    archive: Location | None = None,
+    start: str | date | None = None,
+    end: str | date | None = None,
+    render_mode: str | None = None,
+    **changes: object,
+) -> Task:
+    """Read a book and its archive, and put a policy in the place of its rule and its voters. Raises QuorumError.
+
+    `episode_steps` is the length of episodes that start at random; by default, an episode is the whole period.
+    `decision_ms` is the time from a candle to its action. The other arguments are those of `quorum.replay`.
+    """
+    if book is None:
+        raise BookError('the environment needs a book, as in gymnasium.make("quorum/Trading-v0", book="btc.yaml")')
+    if render_mode is not None:  # Stable-Baselines3 asks for one, and tries again without it on a TypeError
+        raise TypeError("the environment draws nothing; leave render_mode out")
+    if decision_ms < 0:
+        raise BookError(f"decision_ms cannot be {decision_ms}; use 0 or more")
+    data, path = changed_settings(book, "none", None, changes)
+    policy: dict[str, object] = {"strategy.rule": POLICY, "strategy.mode": "advisory"}
+    if continuous:
+        policy["exits.follow_rule"] = True
+    built = build_book(with_values({name: data[name] for name in data if name not in _OF_VOTES}, policy), path)
+    market = Market(built, sources_of(built, path, archive, start, end, None, None))
+    if episode_steps is not None and not 1 <= episode_steps <= market.steps:
+        raise BookError(f"episode_steps cannot be {episode_steps}; this period allows 1 to {market.steps:,}")
+    return Task(built, market, continuous, episode_steps or market.steps, decision_ms)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from quorum.formats import moment
 from quorum.reports.measures.metrics import METRICS, Metric, measure
 from quorum.reports.measures.trades import Activity
-from quorum.reports.pages.compare import Finished, MetricPair
+from quorum.reports.pages.compare import Finished, MetricPair, metric_pairs
 from quorum.research.imported.freqtrade import read_freqtrade
 from quorum.research.imported.nautilus import read_nautilus
 from quorum.research.imported.trades import Backtest, Row, Trade, finite, read_csv, symbol_of, time_ns
@@ -81,10 +81,7 @@ def compare_trades(
         raise ArchiveError(f"{path}: is in {other.currency}, but the run in {currency}; use the same currency in both")
     within_s = WITHIN_BARS * run.book.features.bar_s if within_s is None else within_s
     matches = match(ours, other.trades, within_s * NS_PER_S)
-    metrics = [
-        MetricPair(name, a, b, None if a is None or b is None else round(b - a, 6))
-        for (name, a), b in zip(_measured(ours).items(), _measured(other.trades).values(), strict=True)
-    ]
+    metrics = metric_pairs((each.name for each in MEASURES), _measured(ours), _measured(other.trades))
     caveats = [*_unlike(run, other), *other.caveats, *(f"Quorum: {each}" for each in run.caveats)]
     return TradesCompared(other.engine, currency, within_s, metrics, _parts(matches), matches, caveats)
 

@@ -59,7 +59,7 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
         ranked(_score(runner, candidate, windows) for candidate in dict.fromkeys(tried))
         for windows, tried in zip(selections, _try_candidates(runner, selections), strict=True)
     )
-    record_trials(runner.outcomes[row].trial for one in ranking for row in plan.repeats(one.candidate, plan.periods)[0])
+    record_trials(outcome.trial for one in ranking for outcome in runner.as_written(one.candidate))
     holdouts = [holdout for path in folds.paths for holdout in path]
     rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
     runner.run([row for each in rows.values() for row in each])
@@ -77,8 +77,7 @@ def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, fl
 
     A window's own buy and hold would pay a fee, and miss the move before its first close, at every window.
     """
-    rows = (runner.plan.repeats(one.candidate, runner.plan.periods)[0] for one in ranking if one.candidate.book == book)
-    whole = [runner.outcomes[row] for row in next(rows)]
+    whole = runner.as_written(next(one.candidate for one in ranking if one.candidate.book == book))
     return {at: change for one in whole for at, change in zip(one.days, one.market, strict=True)}
 
 

@@ -26,7 +26,7 @@ from quorum.research.matrix.folds import Folds
 from quorum.research.matrix.plan import SEEDED, Row
 from quorum.research.matrix.runner import Runner
 from quorum.research.matrix.scoring import DRAWDOWN, winner
-from quorum.research.matrix.summary import HOW_RANKED, Summary, as_written, choice_of
+from quorum.research.matrix.summary import HOW_RANKED, Summary, choice_of
 from quorum.schemas.base import NS_PER_DAY
 
 RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
@@ -101,7 +101,7 @@ def _traces(runner: Runner, folds: Folds, found: Findings) -> list[Trace]:
     whole = [path for path in paths if not any(outcome.failure for outcome in path)]
     traces = [_line("out of sample", "book", "solid", path) | {"showlegend": not n} for n, path in enumerate(whole)]
     if best := winner(found.ranking):
-        run = as_written(runner, best)
+        run = runner.as_written(best.candidate)
         traces.append(_line("winner, in hindsight", "short", "dash", run))
         traces.append(_line("buy and hold", "hold", "dot", [replace(each, returns=each.market) for each in run]))
     return traces

@@ -14,10 +14,9 @@ from quorum.replay.settings import Sources
 from quorum.replay.sweep import archive_settings
 from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.asking import Asker, asks
-from quorum.research.matrix.digests import cassette_history, code_digest, data_digest
 from quorum.research.matrix.plan import Candidate, Plan, Row, drawn
 from quorum.research.matrix.store import Store
-from quorum.research.matrix.worker import Job, backtest, failure
+from quorum.research.matrix.worker import Job, backtest, cassette_history, code_digest, data_digest, failure
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import QuorumError
@@ -66,6 +65,10 @@ class Runner:
             self.outcomes |= dict.fromkeys(waiting[jobs[index]], outcome)
             self.replayed += 1
             self._advance(1, 0)
+
+    def as_written(self, candidate: Candidate) -> list[Outcome]:
+        """Return a candidate's outcomes in each period, with seed 0 and sample 0."""
+        return [self.outcomes[row] for row in self.plan.repeats(candidate, self.plan.periods)[0]]
 
     def _book(self, candidate: Candidate) -> Book:
         """Build a candidate's book once. A search builds books for hours, and must not compare two edits of a file."""

@@ -56,7 +56,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     max_drawdown_pct: Percent | None = None
     """Maximum loss from the highest equity, in percent."""
     max_daily_loss_pct: Percent | None = None
-    """Maximum loss since midnight UTC, in percent of equity."""
+    """Maximum loss since midnight UTC or a later resume, in percent of equity."""
     max_losing_streak: Count | None = None
     """Maximum number of losing trades in a row."""
     flash_move_pct: Percent | None = None

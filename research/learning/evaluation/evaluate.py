@@ -14,18 +14,26 @@ from quorum.connectors.files.weights import read_weights
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.voters import VOTERS
+from quorum.reports.measures.caveats import READS_PRICES
 from quorum.research.learning.card import Card, Metric, read_card, write_card
 from quorum.research.learning.data.examples import VOTING, Example, Kind, read_manifest, read_split, sample
-from quorum.research.learning.evaluation.injection import injection_cases, obeyed
 from quorum.research.learning.evaluation.metrics import Draws, rate
 from quorum.research.learning.evaluation.scores import Table, distillation_table, score_table
-from quorum.research.learning.evaluation.voters import Ask, Votes, always, model_asked, offline_asked, votes_of
+from quorum.research.learning.evaluation.voters import (
+    Ask,
+    Votes,
+    always,
+    injection_cases,
+    model_asked,
+    obeyed,
+    offline_asked,
+    votes_of,
+)
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
 
 EVALUATION = "evaluation.json"
 FEW_CASES = 100
-READS_PRICES = "trend"
 
 
 class Evaluation(msgspec.Struct, frozen=True, kw_only=True):

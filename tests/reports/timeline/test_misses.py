@@ -8,8 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.sizing import RECONSIDERED, When
-from quorum.reports.explain.misses import NEEDS, Miss
-from quorum.reports.explain.why_not import why_not
+from quorum.reports.explain.why_not import NEEDS, Miss, why_not
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, Event

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from math import fsum
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import gymnasium
 import numpy as np
@@ -175,7 +175,7 @@ def test_passes_check_env_without_warnings(name: str) -> None:
 @pytest.mark.parametrize("name", [DISCRETE, CONTINUOUS])
 def test_vector_equals_single_environments(name: str) -> None:
     native, sync = (gymnasium.make_vec(name, 3, mode, book=BOOK, end=NOON, episode_steps=9) for mode in (None, "sync"))
-    assert type(native).__name__ == "TradingVectorEnv"
+    assert len({id(env.task.market) for env in cast("Any", native).envs}) == 1
     started = native.reset(seed=4)
     assert len(set(started[1]["time_ns"])) == 3
     np.testing.assert_equal(started, sync.reset(seed=4))

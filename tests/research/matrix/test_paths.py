@@ -10,9 +10,9 @@ from quorum.formats import number, percent
 from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.experiment import Findings
 from quorum.research.matrix.folds import Folds, Holdout
-from quorum.research.matrix.paths import median_path, out_of_sample
 from quorum.research.matrix.plan import Window
 from quorum.research.matrix.scoring import chained
+from quorum.research.matrix.summary import median_path, out_of_sample
 
 DAYS = 365
 MARKET = np.random.default_rng(0).normal(0.008, 0.04, DAYS)

@@ -21,104 +21,92 @@ from quorum.agents.common.money import (
     remainder,
     subtract,
 )
+from quorum.agents.frame import BAR, TRADE
 from quorum.replay.exchange.matching import Hit, Liquidity
+from quorum.replay.exchange.path import Moment
+from quorum.replay.exchange.state import Tape, Working
 from quorum.schemas.book.book import Instrument, VenueSettings
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side
 
 FEE_STEP = Decimal("1E-8")
 """Fees are rounded half to even to this step, the finest that venues use."""
-_TEN_THOUSAND = Decimal(10_000)
-_PRICE_FIELD: dict[OrderType, str] = {
-    "market": "",
-    "limit": "limit_price",
-    "stop": "trigger_price",
-    "take_profit": "trigger_price",
-}
+_PRICE_FIELD: dict[OrderType, str] = {"limit": "limit_price", "stop": "trigger_price", "take_profit": "trigger_price"}
 
 
 class Costs:
-    """What a fill costs at a venue: fees, slippage and stop overrun, and how much of a row the book may take."""
+    """The terms on which an instrument trades: its trading filters, fees, slippage, stop overrun and volume cap."""
 
-    def __init__(self, venue: VenueSettings) -> None:
+    def __init__(self, venue: VenueSettings, instrument: Instrument) -> None:
         """Convert basis points into exact factors."""
-        slip = divide(exact(venue.slippage_bps), _TEN_THOUSAND)
-        self._factor: dict[Side, Decimal] = {
-            "buy": add(ONE, slip),
-            "sell": subtract(ONE, slip),
-        }
-        self._rate: dict[Liquidity, Decimal] = {
-            "maker": divide(exact(venue.maker_bps), _TEN_THOUSAND),
-            "taker": divide(exact(venue.taker_bps), _TEN_THOUSAND),
-        }
+        self.instrument, self.expires_at, venue = instrument, instrument.expires_at, venue.at(instrument.id)
+        slip, maker, taker = (divide(exact(x), 10_000) for x in (venue.slippage_bps, venue.maker_bps, venue.taker_bps))
+        self._factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
+        self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
         self._overrun = percent_of(ONE, exact(venue.stop_overrun_pct))
-        most_pct = venue.max_volume_pct
-        self._share = None if most_pct is None else percent_of(ONE, exact(most_pct))
+        self.share = ZERO if venue.max_volume_pct is None else percent_of(ONE, exact(venue.max_volume_pct))
+        """Part of a row's size that the book may take; 0 if there is no cap."""
 
-    def price(self, order: OrderRequested, hit: Hit, tick: Decimal) -> Decimal:
+    def price(self, order: Working, hit: Hit, _at: int, /) -> Decimal:
         """Return the price of a fill. Limit orders have no slippage. Prices are rounded to a tick against the order.
 
         The result may lie outside the row's prices. It is never better than them, and never below one tick.
+        `quorum compare` replaces this and `fee_of_fill` by those of a live session.
         """
-        if hit.liquidity == "maker" and order.limit_price and hit.price == float(order.limit_price):
-            return order.limit_price
+        request, tick = order.request, self.instrument.tick_size
+        if hit.liquidity == "maker" and request.limit_price and hit.price == float(request.limit_price):
+            return request.limit_price
         price = self.reached(hit)
-        slipped = price if order.order_type == "limit" else multiply(price, self._factor[order.side])
-        return _round_against(slipped, order.side, tick)
+        if request.order_type != "limit":
+            price = multiply(price, self._factor[request.side])
+        floor = floor_to_step(price, tick)
+        if request.side == "buy":
+            return floor if floor == price else add(floor, tick)
+        return floor or tick
 
     def reached(self, hit: Hit) -> Decimal:
         """Return the price that the market has reached when a hit fills: for a stop, that includes its overrun."""
         price = exact(hit.price)
         return price if hit.worst is None else add(price, multiply(subtract(exact(hit.worst), price), self._overrun))
 
-    def fee(self, price: Decimal, quantity: Decimal, multiplier: Decimal, liquidity: Liquidity) -> Decimal:
-        """Return the fee on the notional value, in the book's currency."""
-        notional = multiply(multiply(price, quantity), multiplier)
-        fee = multiply(notional, self._rate[liquidity])
-        return plain(quantize(fee, FEE_STEP))
+    def fee_of_fill(self, _order: Working, hit: Hit, _at: int, notional: Decimal, /) -> Decimal:
+        """Return the fee of an order's next fill."""
+        return self.fee(notional, hit.liquidity)
 
-    def available(self, quantity: Decimal, size: float, traded: Decimal, lot: Decimal) -> Decimal:
-        """Limit a quantity to the book's share of a row of this size, less what it has `traded`, in whole lots."""
-        if self._share is None:
-            return quantity
-        limit = max(subtract(multiply(exact(size), self._share), traded), ZERO)
-        return quantity if quantity <= limit else plain(floor_to_step(limit, lot))
+    def fee(self, notional: Decimal, liquidity: Liquidity) -> Decimal:
+        """Return the fee on a notional value, in the book's currency."""
+        return plain(quantize(multiply(notional, self._rate[liquidity]), FEE_STEP))
 
+    def capped(self, quantity: Decimal, side: Side, moment: Moment, traded: Decimal) -> Decimal:
+        """Limit a quantity to the book's share of a row, less what it has `traded`, in whole lots.
 
-def _round_against(price: Decimal, side: Side, tick: Decimal) -> Decimal:
-    """Round to a tick, up for a buy order and down for a sell order, but to one tick at least."""
-    floor = floor_to_step(price, tick)
-    if side == "buy":
-        return floor if floor == price else add(floor, tick)
-    return floor or tick
+        The size of a row is a bar's volume, a trade's size, or the quoted size that the order would take.
+        """
+        size = moment.values[4 if moment.kind == BAR else 1 if moment.kind == TRADE else 3 if side == "buy" else 2]
+        limit = subtract(multiply(exact(size), self.share), traded)
+        return quantity if quantity <= limit else plain(floor_to_step(max(limit, ZERO), self.instrument.lot_size))
 
+    def refusal(self, order: OrderRequested, tape: Tape, index: int) -> str:
+        """Return why an order violates the expiry or a trading filter, or an empty string if it does not.
 
-def refusal(order: OrderRequested, instrument: Instrument) -> str:
-    """Return why an order violates an instrument's expiry, lot size or tick size, or an empty string if it does not."""
-    quantity = order.quantity
-    if instrument.expiry and order.observed_at >= instrument.expires_at:
-        return f"the contract expired at {instrument.expiry}"
-    if quantity <= ZERO or remainder(quantity, instrument.lot_size):
-        return f"quantity {quantity} is not a multiple of the lot size {instrument.lot_size}"
-    name = _PRICE_FIELD[order.order_type]
-    if name == "trigger_price" and order.trigger_distance is not None:
-        name = "trigger_distance"
-    if not name:
+        An order without a price is valued at the last price. If there is none yet, its value is not checked.
+        """
+        instrument, quantity, price = self.instrument, order.quantity, None
+        if instrument.expiry and order.observed_at >= self.expires_at:
+            return f"the contract expired at {instrument.expiry}"
+        if quantity <= ZERO or remainder(quantity, instrument.lot_size):
+            return f"quantity {quantity} is not a multiple of the lot size {instrument.lot_size}"
+        if order.order_type != "market":
+            name = _PRICE_FIELD[order.order_type]
+            price = level = getattr(order, name)
+            if name == "trigger_price" and order.trigger_distance is not None:
+                name, level = "trigger_distance", order.trigger_distance
+            if level is None:
+                return f"a {order.order_type} order needs a {name}"
+            if level <= ZERO or remainder(level, instrument.tick_size):
+                return f"{name} {level} is not a multiple of the tick size {instrument.tick_size}"
+        if instrument.min_notional and not order.reduce_only:
+            price = price or exact(tape.read().last_price.item(index))
+            notional = multiply(multiply(price, quantity), instrument.multiplier)
+            if price and notional < instrument.min_notional:
+                return f"notional {plain(notional)} is below the minimum of {instrument.min_notional}"
         return ""
-    price: Decimal | None = getattr(order, name)
-    if price is None:
-        return f"a {order.order_type} order needs a {name}"
-    if price <= ZERO or remainder(price, instrument.tick_size):
-        return f"{name} {price} is not a multiple of the tick size {instrument.tick_size}"
-    return ""
-
-
-def below_min_notional(order: OrderRequested, instrument: Instrument, last_price: float) -> str:
-    """Return why an order's notional value is too small for an instrument, or an empty string if it is not.
-
-    An order without a price is valued at `last_price`. If that is not known yet (0), the value is not checked.
-    """
-    price: Decimal = getattr(order, _PRICE_FIELD[order.order_type], None) or exact(last_price)
-    notional = multiply(multiply(price, order.quantity), instrument.multiplier)
-    if price and notional < instrument.min_notional:
-        return f"notional {plain(notional)} is below the minimum of {instrument.min_notional}"
-    return ""

@@ -6,58 +6,21 @@ Prices are compared as floats, as in the data; `replay.exchange.costs` computes 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from decimal import Decimal
+from collections.abc import Iterable
 from math import inf, nextafter
-from typing import Literal, NamedTuple
+from typing import Literal
 
 import msgspec
-import numpy as np
 
-from quorum.agents.common.kernels import in_place
-from quorum.agents.frame import BAR, QUOTE, TRADE, Columns
-from quorum.agents.scan.layout import Bounds
-from quorum.replay.exchange.path import Leg, Moment, Phase, opening, prices_for
-from quorum.schemas.events.execution import OrderRequested, OrderType
+from quorum.agents.frame import BAR, QUOTE, TRADE
+from quorum.replay.exchange.path import Leg, Moment, Phase
+from quorum.replay.exchange.state import Seen, Working
+from quorum.schemas.events.execution import OrderType
 
 Liquidity = Literal["maker", "taker"]
-
-
-class Working(msgspec.Struct, kw_only=True, gc=False):
-    """An order at the venue or on its way there. It is active from `active_at` up to, but not including, `ends_at`."""
-
-    request: OrderRequested
-    index: int
-    """Index of its instrument in the book."""
-    level: float
-    """Limit or trigger price; 0 for a market order."""
-    active_at: int
-    ends_at: int
-    open: Decimal
-    """Unfilled quantity."""
-    reducing: bool
-    """Whether it can only reduce the position, to zero at most."""
-    triggered: bool
-    """Whether it is a market order or has become one."""
-    answers: int
-    """Number of events emitted for the order so far."""
-    told_at: int
-    """`observed_at` of the last of these events."""
-    met: bool = False
-    """Whether it has been matched against a row."""
-    is_taking: bool = False
-    """Whether it is a limit order that has been marketable ever since it arrived."""
-    is_dormant: bool = False
-    """Whether it protects an entry that has not filled yet."""
-    cancel_reason: str | None = None
-    """Set if `ends_at` is the time of a cancel, not the order's own expiry."""
-    awaits_row: bool = False
-    """Whether only a row can show if the order filled before `ends_at`."""
-
-    @property
-    def may_take(self) -> bool:
-        """Whether a limit order has not come to rest yet."""
-        return self.is_taking or not self.met
+Prices = tuple[float, float, float, float]
+"""The fields of `agents.scan.layout.Bounds`, as a plain tuple, which is faster to build."""
+_RANKS: dict[OrderType, int] = {"limit": 0, "stop": 1, "take_profit": 2}
 
 
 class Hit(msgspec.Struct, frozen=True, gc=False):
@@ -70,12 +33,7 @@ class Hit(msgspec.Struct, frozen=True, gc=False):
     """For a stop that was triggered inside a bar: the bar's worst price beyond the trigger."""
 
 
-def is_late(order: OrderRequested, active_at: int) -> bool:
-    """Return whether an order was sent after its `place_by`, or arrives after its expiry."""
-    return 0 < order.place_by < order.observed_at or 0 < order.expires_at < active_at
-
-
-def awaits_row(order: Working, seen: Seen, working: list[Working]) -> bool:
+def awaits_row(order: Working, seen: Seen, index: int, working: Iterable[Working]) -> bool:
     """Return whether a bar that is not known yet may have filled an order before the order's end.
 
     A bar fills a market order at its open, or at its close if the order arrived inside the bar. An order that arrives
@@ -87,27 +45,16 @@ def awaits_row(order: Working, seen: Seen, working: list[Working]) -> bool:
     A stop that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a low beyond
     both would otherwise trigger neither.
     """
-    last_at: int = seen.last_at.item(order.index)
-    next_at: int = seen.next_at.item(order.index)
-    if seen.source.item(order.index) != BAR or order.ends_at <= max(order.active_at, last_at):
+    last_at: int = seen.last_at.item(index)
+    if seen.source.item(index) != BAR or order.ends_at <= order.active_at or order.ends_at <= last_at:
         return False
-    takes_open = order.active_at <= last_at and order.may_take and not order.request.post_only
+    outlasts_bar: bool = order.ends_at >= seen.next_at.item(index)
     if order.request.order_type == "limit":
-        return order.cancel_reason is not None and (takes_open or order.ends_at >= next_at)
+        takes_open = order.active_at <= last_at and order.may_take and not order.request.post_only
+        return order.cancel_reason is not None and (takes_open or outlasts_bar)
     if not order.triggered:
         return any(other.request.replaces == order.request.id for other in working)
-    return order.active_at <= last_at or order.ends_at >= next_at
-
-
-def meets(order: Working, moment: Moment) -> bool:
-    """Return whether an order is active at a row's last instant, or at its open if the open may fill the order."""
-    at_open = order.awaits_row and order.active_at <= moment.starts_at
-    return order.active_at <= (moment.starts_at if at_open else moment.last_at) < order.ends_at
-
-
-def outlasts_open(order: Working, bar: Moment) -> bool:
-    """Return whether an order that has met a bar's open meets the rest of the bar, too."""
-    return bar.last_at < order.ends_at or order.request.order_type != "limit"
+    return order.active_at <= last_at or outlasts_bar
 
 
 def first_hit(orders: Iterable[Working], moment: Moment, leg: Leg) -> tuple[Working, Hit] | None:
@@ -121,168 +68,76 @@ def first_hit(orders: Iterable[Working], moment: Moment, leg: Leg) -> tuple[Work
     for order in orders:
         if not order.is_dormant and (hit := match(order, moment, leg)):
             rank = 0 if order.triggered else _RANKS[order.request.order_type]
-            turn = (abs(hit.price - leg.start), not rank, rank) if leg.phase == "inside" else (0.0, False, rank)
+            if not rank and leg.phase != "inside":
+                return order, hit
+            turn = abs(hit.price - leg.start) if leg.phase == "inside" else 0.0, not rank, rank
             if turn < least:
                 first, least = (order, hit), turn
     return first
 
 
 def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
-    """Return the trade of an active order on a leg, or None if it does not trade there."""
-    buys = order.request.side == "buy"
-    start, end = prices_for(leg, moment, buys=buys)
+    """Return the trade of an active order on a leg, or None if it does not trade there.
+
+    A stop trades when its trigger is touched, or at the first price if that is beyond it. So does a take-profit, but
+    one that has arrived inside a bar waits for the next. A limit order takes what is on offer until it rests. After
+    that, it trades once the price goes through the limit.
+    """
+    buys, phase, start, end = order.request.side == "buy", leg.phase, leg.start, leg.end
+    if buys and moment.kind == QUOTE:
+        start = end = moment.values[1]
     if order.triggered:
-        return Hit(start, leg.phase)
-    rule, kind = _RULES[order.request.order_type], moment.kind
-    if buys:
-        return rule(BuyerView(order.level, leg.phase, start, end, moment.values[1], kind, order.may_take))
-    hit = rule(BuyerView(-order.level, leg.phase, -start, -end, -moment.values[2], kind, order.may_take))
-    if hit is None:
+        return Hit(start, phase)
+    level, order_type = order.level, order.request.order_type
+    first, last = (start - level, end - level) if buys else (level - start, level - end)  # how much worse than level
+    if order_type == "stop":
+        return Hit(start, phase) if first >= 0.0 else Hit(level, phase, "taker", end) if last >= 0.0 else None
+    if first > 0.0 and last > 0.0:
         return None
-    return Hit(-hit.price, hit.phase, hit.liquidity, None if hit.worst is None else -hit.worst)
+    gap_price = start if first <= 0.0 and moment.kind == BAR else level  # ticks have no gap between them
+    if order_type == "take_profit":
+        return None if phase == "close" else Hit(gap_price, phase)
+    if phase == "close":
+        is_marketable = moment.values[1] < level if buys else moment.values[2] > level  # throughout the bar
+    else:
+        is_marketable = phase == "open" and (first < 0.0 or moment.kind == QUOTE)
+    if order.may_take and is_marketable:
+        return Hit(end, phase)
+    return Hit(gap_price if phase == "open" else level, phase, "maker") if last < 0.0 else None
 
 
-def keeps_taking(order: Working, moment: Moment, hit: Hit | None) -> bool:
-    """Return whether a limit order that was marketable on arrival has still seen no price beyond its limit."""
-    if order.request.order_type != "limit" or not (order.is_taking or (hit and hit.liquidity == "taker")):
-        return False
+def stays_marketable(order: Working, moment: Moment) -> bool:
+    """Return whether a row has no price beyond an order's limit."""
     if order.request.side == "buy":
         return moment.values[0 if moment.kind == TRADE else 1] <= order.level  # the price, or the high or the ask
     return moment.values[2 if moment.kind == BAR else 0] >= order.level  # the low, or the price or the bid
 
 
-def would_take(order: Working, moment: Moment) -> bool:
-    """Return whether a limit order is marketable at its first row. Inside a bar, the open stands for the price then."""
-    hit = match(order, moment, opening(moment))
-    return hit is not None and hit.liquidity == "taker"
+def would_lose(entry: Working, guard: Working, hit: Hit, moment: Moment, price: float) -> bool:
+    """Return whether an entry at `price` would trigger its stop at once, or trade at or beyond its own target."""
+    is_stop = guard.request.order_type == "stop"
+    if is_stop and hit.liquidity == "maker":  # a resting order has traded before the price moves on
+        price = entry.level
+    elif is_stop:  # the price for the opposite side: after a buy, the one at which one could sell
+        price = moment.values[0 if entry.request.side == "buy" else 1] if moment.kind == QUOTE else hit.price
+    return price >= guard.level if triggers_above(guard) else price <= guard.level
 
 
-def price_across(order: Working, hit: Hit, moment: Moment) -> float:
-    """Return the price for the opposite side at the time of a hit: after a buy, the price at which one could sell."""
-    if hit.liquidity == "maker":  # a resting order has traded before the price moves on
-        return order.level
-    return moment.values[0 if order.request.side == "buy" else 1] if moment.kind == QUOTE else hit.price
+def triggers_above(order: Working) -> bool:
+    """Return whether an order trades when the price rises to its level."""
+    return (order.request.order_type == "stop") == (order.request.side == "buy")
 
 
-def size_on_offer(order: Working, moment: Moment) -> float:
-    """Return the size of a row: a bar's volume, a trade's size, or the quoted size that the order would take."""
-    if moment.kind == BAR:
-        return moment.values[4]
-    if moment.kind == TRADE:
-        return moment.values[1]
-    return moment.values[3 if order.request.side == "buy" else 2]
-
-
-class BuyerView(NamedTuple):
-    """An order and the leg that it meets, from a buyer's view.
-
-    For a sell order all prices are negated, and high and low are swapped, so that the same rules apply.
-    """
-
-    level: float
-    """Limit or trigger price."""
-    phase: Phase
-    start: float
-    end: float
-    high: float
-    """The high of the row, if that is a bar."""
-    kind: int
-    may_take: bool
-
-    @property
-    def gap_price(self) -> float:
-        """The price of a limit or a target that the leg starts beyond. Ticks, unlike bars, have no gap between them."""
-        return self.start if self.kind == BAR else self.level
-
-
-def _stop(m: BuyerView) -> Hit | None:
-    """Trade when the trigger is touched, or at the first price if that is beyond it."""
-    if m.start >= m.level:
-        return Hit(m.start, m.phase)
-    return Hit(m.level, m.phase, worst=m.end) if m.end >= m.level else None
-
-
-def _take_profit(m: BuyerView) -> Hit | None:
-    """Trade when the trigger is touched. An order that has arrived inside a bar waits for the next."""
-    if m.phase == "close" or min(m.start, m.end) > m.level:
-        return None
-    return Hit(m.gap_price if m.start <= m.level else m.level, m.phase)
-
-
-def _limit(m: BuyerView) -> Hit | None:
-    """Take what is on offer until the order rests. After that, trade once the price goes through the limit."""
-    if m.phase == "open":
-        if m.may_take and (m.start < m.level or (m.kind == QUOTE and m.start == m.level)):
-            return Hit(m.start, m.phase)
-        return Hit(m.gap_price, m.phase, "maker") if m.start < m.level else None
-    if m.phase == "close" and m.may_take and m.high < m.level:
-        return Hit(m.end, m.phase)
-    return Hit(m.level, m.phase, "maker") if m.end < m.level else None
-
-
-_RANKS: dict[OrderType, int] = {"limit": 0, "stop": 1, "take_profit": 2}
-_RULES: dict[OrderType, Callable[[BuyerView], Hit | None]] = {
-    "stop": _stop,
-    "take_profit": _take_profit,
-    "limit": _limit,
-}
-
-
-def tightened(bounds: Bounds, resting: list[Working]) -> Bounds:
-    """Return an instrument's bounds, tightened to the prices at which these resting orders may start to trade."""
+def tightened(bounds: Prices, order: Working) -> Prices:
+    """Return an instrument's bounds, tightened to the price at which a resting order may start to trade."""
     buy_below, sell_below, buy_above, sell_above = bounds
-    for order in resting:
-        level, order_type, buys = order.level, order.request.order_type, order.request.side == "buy"
-        if order_type == "limit":  # touching a limit does not fill it
-            level = nextafter(level, -inf if buys else inf)
-        if order_type == "stop" and buys:
-            buy_above = min(buy_above, level)
-        elif order_type == "stop":
-            sell_below = max(sell_below, level)
-        elif buys:
-            buy_below = max(buy_below, level)
-        else:
-            sell_above = min(sell_above, level)
-    return Bounds(buy_below, sell_below, buy_above, sell_above)
-
-
-class Seen(NamedTuple):
-    """What the rows so far have shown of each instrument, in the book's order."""
-
-    source: np.ndarray
-    """int64: the most detailed kind of row seen. Quotes are more detailed than trades, and trades more than bars."""
-    last_price: np.ndarray
-    """float64: 0 if there is none yet."""
-    last_at: np.ndarray
-    """int64: `occurred_at` of the last row."""
-    next_at: np.ndarray
-    """int64: end of the next bar, if it follows the last one without a gap."""
-
-
-def empty_seen(count: int) -> Seen:
-    """Return the initial `Seen` for `count` instruments."""
-    source, last_at, next_at = np.zeros((3, count), np.int64)
-    return Seen(source, np.zeros(count, np.float64), last_at, next_at)
-
-
-@in_place
-def see(frame: Columns, lo: int, hi: int, seen: Seen) -> None:
-    """Update each instrument's entries in `seen` with rows [lo, hi)."""
-    kind, instrument, _, occurred_at, _, values = frame
-    source, last_price, last_at, next_at = seen
-    row = lo
-    while row < hi:
-        i = instrument[row]
-        finest = source[i]
-        while row < hi and instrument[row] == i:
-            finest = max(finest, kind[row])
-            row += 1
-        source[i], last = finest, row - 1
-        last_at[i] = next_at[i] = occurred_at[last]
-        if kind[last] == BAR:
-            last_price[i] = values[last, 3]
-            next_at[i] += int(values[last, 5])
-        elif kind[last] == QUOTE:
-            last_price[i] = (values[last, 0] + values[last, 1]) / 2.0
-        else:
-            last_price[i] = values[last, 0]
+    level, order_type, buys = order.level, order.request.order_type, order.request.side == "buy"
+    if order_type == "limit":  # touching a limit does not fill it
+        level = nextafter(level, -inf if buys else inf)
+    if order_type == "stop" and buys:
+        return (buy_below, sell_below, level, sell_above) if level < buy_above else bounds
+    if order_type == "stop":
+        return (buy_below, level, buy_above, sell_above) if level > sell_below else bounds
+    if buys:
+        return (level, sell_below, buy_above, sell_above) if level > buy_below else bounds
+    return (buy_below, sell_below, buy_above, level) if level < sell_above else bounds

@@ -6,11 +6,12 @@ but none between the last close and its open. A trade or a quote is a single pri
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+from typing import Literal
 
 import msgspec
 
-from quorum.agents.frame import BAR, QUOTE, Frame
+from quorum.agents.frame import BAR, Frame
+from quorum.replay.exchange.state import Seen
 
 MOST_SHORTFALL = 0.1
 """Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
@@ -27,38 +28,33 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     last_at: int
     occurred_at: int
     observed_at: int
-
-    def time_of(self, phase: Phase) -> int:
-        """Return the time that an event in a phase carries. A bar does not say when its extremes occurred."""
-        return self.starts_at if phase == "open" else self.occurred_at
+    is_coarse: bool
+    """Whether its instrument has had a more detailed kind of row."""
 
 
-class Leg(NamedTuple):
+class Leg(msgspec.Struct, frozen=True, gc=False):
     """A part of a path on which the price moves one way, or stands still."""
 
     phase: Phase
+    """An event at the open carries the row's start, any other its end: a bar does not time its extremes."""
     start: float
     end: float
 
 
-def moment_of(frame: Frame, row: int, previous_at: int) -> Moment:
-    """Read a row; `previous_at` is when its instrument's row before it occurred.
+def moment_of(frame: Frame, row: int, index: int, seen: Seen) -> Moment:
+    """Read a row of the `index`-th instrument; `seen` is what the rows before it have shown.
 
     A bar starts one interval before it closes, and its last trade came before the close. One that is a little shorter,
     such as February or the day on which clocks go forward, starts when the one before it closed.
     """
     kind, occurred_at, observed_at = frame.kind.item(row), frame.occurred_at.item(row), frame.observed_at.item(row)
     values: list[float] = frame.values[row].tolist()
+    starts_at = last_at = occurred_at
     if kind == BAR:
-        starts_at = occurred_at - int(values[5])
-        is_short = 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]
-        return Moment(kind, values, previous_at if is_short else starts_at, occurred_at - 1, occurred_at, observed_at)
-    return Moment(kind, values, occurred_at, occurred_at, occurred_at, observed_at)
-
-
-def opening(moment: Moment) -> Leg:
-    """Return the first price of a row."""
-    return Leg("open", moment.values[0], moment.values[0])
+        starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at.item(index)
+        if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
+            starts_at = previous_at
+    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < seen.source.item(index))
 
 
 def ways(bar: Moment) -> tuple[tuple[Leg, ...], tuple[Leg, ...]]:
@@ -70,17 +66,7 @@ def ways(bar: Moment) -> tuple[tuple[Leg, ...], tuple[Leg, ...]]:
     )
 
 
-def closing(bar: Moment) -> Leg:
-    """Return the last price of a bar."""
-    return Leg("close", bar.values[3], bar.values[3])
-
-
 def beyond(bar: Moment, limit: float) -> Leg:
     """Return the worst way on from a limit that arrived inside a bar and that the close is through: to the extreme."""
     _, high, low, last = bar.values[:4]
     return Leg("close", limit, low if last < limit else high)
-
-
-def prices_for(leg: Leg, moment: Moment, *, buys: bool) -> tuple[float, float]:
-    """Return the start and the end of a leg for a buyer or a seller. A buyer pays the ask of a quote."""
-    return (moment.values[1], moment.values[1]) if buys and moment.kind == QUOTE else (leg.start, leg.end)

@@ -7,35 +7,32 @@ are in docs/simulated-exchange.md. The host makes all calls in order of observat
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Callable
+from heapq import heappop, heappush
 
 import numpy as np
 
-from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.snapshot import NEVER, pack, unpack
-from quorum.agents.frame import TRADE, Frame
+from quorum.agents.frame import BAR, Frame
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
-from quorum.replay.exchange.costs import below_min_notional, refusal
-from quorum.replay.exchange.holdings import ExchangeState, empty_state
-from quorum.replay.exchange.matching import Working, is_late, meets, see, tightened
+from quorum.replay.exchange.clearing import Clearing
+from quorum.replay.exchange.costs import Costs
+from quorum.replay.exchange.listing import Listing, ending
+from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.path import moment_of
-from quorum.replay.exchange.trading import Trading
-from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book
-from quorum.schemas.events.execution import (
-    CancelRequested,
-    OrderAccepted,
-    OrderExpired,
-    OrderRejected,
-    OrderRequested,
-)
+from quorum.replay.exchange.state import ExchangeState, empty_state
+from quorum.schemas.base import NS_PER_MS, Event, derived_id
+from quorum.schemas.book.book import Book, Instrument, VenueSettings
+from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRejected, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 
 REMEMBERED_ORDERS = 10_000
 """Maximum number of order ids kept to recognize repeated orders. They are most of a snapshot: 34 bytes each."""
+_UNWATCHED: tuple[int, Prices] = NEVER, UNBOUNDED
 
 
-class SimulatedExchange(Trading):
+class SimulatedExchange:
     """A simulated venue for one book.
 
     The host passes every market row once, in order: to `on_row` if it may affect an order, else to `absorb`. It calls
@@ -43,42 +40,43 @@ class SimulatedExchange(Trading):
     `due`. A returned event may have a later `observed_at` than the call; the host holds it back until then.
     """
 
-    def __init__(self, book: Book) -> None:
+    def __init__(self, book: Book, costs: Callable[[VenueSettings, Instrument], Costs] = Costs) -> None:
         """Start without positions. `book.venue` sets costs and delays."""
-        super().__init__(book)
-        self._index = {instrument.id: i for i, instrument in enumerate(book.instruments)}
-        self._start(empty_state(self._index))
+        self._book, self._latency_ns = book, book.venue.latency_ms * NS_PER_MS
+        self._costs = [costs(book.venue, instrument) for instrument in book.instruments]
+        self._start(empty_state([instrument.id for instrument in book.instruments]))
 
     def _start(self, state: ExchangeState) -> None:
         """Load a state and rebuild everything that is derived from it."""
-        count = len(self._instruments)
-        self._load(state)
+        count = len(state.instruments)
+        self._state, self._clearing = state, Clearing(self._book, self._costs, state)
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
-        self._frame: Frame | None = None
-        self._see, self._read_to, self._seen_to = Specialized(see), 0, 0
+        self._tape, self._listings = self._clearing.tape, [Listing(k, self._clearing) for k in range(count)]
+        self._by_name = dict(zip(state.instruments, self._listings, strict=True))
+        self._with_orders: set[int] = set()
         self.watch = Watch(np.full(count, NEVER, np.int64), np.full((count, 4), UNBOUNDED))
         """Times and prices from which a row may affect a working order."""
-        self._tight = [UNBOUNDED] * count
-        self._dues: dict[int, int] = {}
-        """Like `due`, for each instrument that has one."""
+        self._dues: list[tuple[int, int]] = []
+        """Heap of the listings' `due` and index. An outdated entry is dropped when it comes to the top."""
         self.due = NEVER
         """Time by which `on_time` must be called; NEVER if no order ends by itself."""
-        for index in range(count):
-            self._refresh(index)
+        self._clearing.review()
+        for listing in self._listings:
+            self._refresh(listing)
 
     @property
     def working(self) -> int:
         """Number of orders that are working or on their way to the venue, and of positions on margin."""
-        return len(self._state.orders) + len(self._clearing.watched)
+        return sum(len(self._state.held[k].orders) for k in self._with_orders) + len(self._clearing.watched)
 
     @property
     def asked(self) -> frozenset[str]:
         """Instruments of those orders and positions."""
-        return frozenset(name for name, k in self._index.items() if self._working[k] or k in self._clearing.watched)
+        return frozenset(self._state.instruments[k] for k in self._with_orders.union(self._clearing.watched))
 
     def snapshot(self) -> bytes:
         """Encode the exchange's complete state."""
-        self._read()
+        self._tape.read()
         return pack(self._state)
 
     def restore(self, data: bytes) -> None:
@@ -86,187 +84,140 @@ class SimulatedExchange(Trading):
 
         Raises BookError if there is a position or an order in an instrument that the book does not have.
         """
-        self._start(unpack(data, ExchangeState).moved_to(self._index))
+        self._start(unpack(data, ExchangeState).moved_to(self._state.instruments))
 
-    def _refresh(self, index: int) -> None:
+    def _refresh(self, listing: Listing) -> None:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
-        wake_at, (due, bounds) = NEVER, self._clearing.watched.get(index, (NEVER, UNBOUNDED))
-        resting = []
-        for order in self._working[index]:
+        index, orders, wake_at = listing.index, listing.held.orders, NEVER
+        due, bounds = self._clearing.watched.get(index, _UNWATCHED)
+        for order in orders.values():
             if order.ends_at < due and not order.awaits_row:
                 due = order.ends_at
             if order.is_dormant:
                 continue
-            if order.triggered or order.may_take or order.awaits_row:
-                if order.active_at < wake_at:  # noqa: PLR1730
-                    wake_at = order.active_at
-            else:
-                resting.append(order)
-        bounds = tightened(bounds, resting) if resting else bounds
+            if not (order.triggered or order.may_take or order.awaits_row):
+                bounds = tightened(bounds, order)
+            elif order.active_at < wake_at:
+                wake_at = order.active_at
+        (self._with_orders.add if orders else self._with_orders.discard)(index)
         self.watch.wake_at[index] = wake_at
-        if bounds != self._tight[index]:
-            self._tight[index], self.watch.bounds[index] = bounds, tuple(bounds)  # numpy reads a plain tuple faster
-        due = due if due == NEVER else due + self._latency_ns
-        if due != self._dues.get(index, NEVER):
-            self._dues[index] = due
-            if due == NEVER:
-                del self._dues[index]
-            self.due = min(self._dues.values()) if self._dues else NEVER
+        if bounds != listing.bounds:
+            listing.bounds = self.watch.bounds[index] = bounds
+        if due != listing.due:
+            self._schedule(listing, due)
+
+    def _schedule(self, listing: Listing, due: int) -> None:
+        """Set when an instrument's next order or contract ends by itself. That is known one latency later."""
+        listing.due, dues = due, self._dues
+        if due != NEVER:
+            heappush(dues, (due, listing.index))
+        while dues and dues[0][0] != self._listings[dues[0][1]].due:
+            heappop(dues)
+        self.due = dues[0][0] + self._latency_ns if dues else NEVER
 
     def _review(self) -> None:
         """Recompute the same for perpetuals and futures that are or were held, when the margin may have changed."""
-        if self._clearing.contracts:
-            self._read()
-            before = self._clearing.watched
-            self._clearing.review()
-            for index in before | self._clearing.watched:
-                self._refresh(index)
+        before = self._clearing.watched
+        self._clearing.review()
+        for index in before | self._clearing.watched:
+            self._refresh(self._listings[index])
 
     # Orders
 
     def submit(self, order: OrderRequested) -> list[Event]:
-        """Submit an order and return the venue's answer. A repeated order is ignored."""
-        if order.id in self._state.known:
+        """Submit an order and return the venue's answer. A repeated order is ignored.
+
+        An order expires if it was sent after its `place_by`, or arrives after its expiry.
+        """
+        if order.id in self._known:
             return []
-        self._remember(order.id)
-        active_at = order.observed_at + self._latency_ns
-        if is_late(order, active_at):
-            return [self._replies.first(OrderExpired, order, active_at)]
-        index = self._index.get(order.instrument, -1)
-        reason = self._refusal(order, index)
-        if reason:
-            return [self._replies.first(OrderRejected, order, active_at, reason=reason)]
-        working = Working(
-            request=order,
-            index=index,
-            level=float(self._holdings.level(order, index)),
-            active_at=active_at,
-            ends_at=order.expires_at + 1 if order.expires_at else NEVER,
-            open=order.quantity,
-            reducing=order.reduce_only or (order.side == "sell" and not self._instruments[index].shortable),
-            triggered=order.order_type == "market",
-            answers=1,
-            told_at=active_at + self._latency_ns,
-            is_dormant=self._holdings.awaits_entry(order, index),
+        self._known[order.id] = None
+        if len(self._known) > REMEMBERED_ORDERS:
+            self._known.popitem(last=False)
+        active_at, listing = order.observed_at + self._latency_ns, self._by_name.get(order.instrument)
+        is_late = 0 < order.place_by < order.observed_at or 0 < order.expires_at < active_at
+        reason = None if is_late else self._refusal(order, listing)
+        if reason != "" or listing is None:
+            return [ending(OrderRejected, order, 0, self._book.name, (active_at, active_at + self._latency_ns), reason)]
+        listing.accept(order, active_at)
+        self._refresh(listing)
+        accepted = OrderAccepted(
+            id=derived_id(order.id, "exchange", 0),
+            key=order.instrument,
+            occurred_at=active_at,
+            observed_at=active_at + self._latency_ns,
+            book=self._book.name,
+            cause=order.id,
+            order=order.id,
         )
-        self._state.orders[order.id] = working
-        self._working[index].append(working)
-        if order.expires_at:
-            self._read()
-            self._await_row(working)
-        self._refresh(index)
-        return [self._replies.first(OrderAccepted, order, active_at)]
+        return [accepted]
+
+    def _refusal(self, order: OrderRequested, listing: Listing | None) -> str:
+        """Return why the venue rejects an order, or an empty string if it accepts it."""
+        return listing.refusal(order) if listing else f"unknown instrument {order.instrument}"
 
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Send a cancel to the venue. `on_time` or the next row confirms it, unless the order fills first."""
-        order = self._state.orders.get(request.order)
-        arrives_at = request.observed_at + self._latency_ns
-        if order is not None and arrives_at < order.ends_at:
-            order.ends_at = arrives_at
-            order.cancel_reason = request.reason
-            self._read()
-            self._await_row(order)
-            self._refresh(order.index)
+        listing, arrives_at = self._by_name.get(request.instrument), request.observed_at + self._latency_ns
+        if listing and (order := listing.held.orders.get(request.order)) and arrives_at < order.ends_at:
+            order.ends_at, order.cancel_reason = arrives_at, request.reason
+            listing.await_row(order)
+            self._refresh(listing)
         return []
-
-    def _remember(self, order_id: str) -> None:
-        self._known[order_id] = None
-        if len(self._known) > REMEMBERED_ORDERS:
-            self._known.popitem(last=False)
-
-    def _refusal(self, order: OrderRequested, index: int) -> str:
-        """Return why the venue rejects an order, or an empty string if it accepts it."""
-        if index < 0:
-            return f"unknown instrument {order.instrument}"
-        instrument = self._instruments[index]
-        reason = refusal(order, instrument)
-        if not reason and instrument.min_notional and not order.reduce_only:
-            self._read()
-            reason = below_min_notional(order, instrument, self._state.seen.last_price.item(index))
-        if not reason and order.protects in self._known and not self._holdings.is_protectable(order, index):
-            return "the entry that it protects holds no position"
-        return reason or self._holdings.refusal(order, index)
 
     # Market data
 
     def next_touch(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`. Changes no state."""
-        if not self.working:
+        if not (self._with_orders or self._clearing.watched):
             return hi
-        return first_touch(
-            frame.kind,
-            frame.instrument,
-            frame.occurred_at,
-            frame.values,
-            *self.watch,
-            lo,
-            hi,
-        )
+        return first_touch(frame.kind, frame.instrument, frame.occurred_at, frame.values, *self.watch, lo, hi)
 
     def absorb(self, frame: Frame, lo: int, hi: int) -> None:
-        """Accept rows [lo, hi), which affect no order. They are processed only when their data is needed."""
-        if frame is not self._frame:
-            self._read()
-            self._frame, self._read_to = frame, lo
-        self._seen_to = hi
-
-    def _read(self) -> None:
-        """Process the rows that were absorbed since the last call."""
-        frame = self._frame
-        if frame is not None and self._read_to < self._seen_to:
-            self._see.call(frame.columns, self._read_to, self._seen_to, self._state.seen)
-            self._read_to = self._seen_to
+        """Accept rows [lo, hi), which affect no order."""
+        self._tape.add(frame, lo, hi)
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:
         """Process one row and return the fills and cancels that it causes."""
         index = frame.instrument.item(row)
-        working, on_margin = self._working[index], bool(self._clearing.contracts)
-        self._read()
-        previous_at = self._state.seen.last_at.item(index)
-        self.absorb(frame, row, row + 1)
-        if not working and index not in self._clearing.watched:
+        if index not in self._with_orders and index not in self._clearing.watched:
+            self._tape.add(frame, row, row + 1)
             return []
-        self._read()
-        moment = moment_of(frame, row, previous_at)
-        if moment.kind < TRADE and moment.kind < self._state.seen.source.item(index):
+        listing, moment = self._listings[index], moment_of(frame, row, index, self._tape.read())
+        self._tape.add(frame, row, row + 1)
+        events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
+        if self._clearing.contracts:
             self._review()
-            return []  # bars fill nothing if the instrument has trades or quotes
-        met = [order for order in working if meets(order, moment)]
-        ended = [order for order in working if order.awaits_row and order.ends_at <= moment.occurred_at]
-        if not met and not ended and not on_margin:
-            return []
-        events = self._pass_row(index, met, moment)
-        if on_margin:
-            self._review()
-        events += [self._expire(order, moment.observed_at) for order in ended if order.request.id in self._state.orders]
-        self._refresh(index)
+        self._refresh(listing)
         return events
 
     # Funding, cancels and expiries
 
     def on_funding(self, rate: FundingSettled) -> list[Event]:
         """Return the payment that a funding rate causes, if any."""
-        self._read()
-        events = self._clearing.fund(self._index.get(rate.key), rate)
+        listing = self._by_name.get(rate.key)
+        events = self._clearing.fund(listing.index, rate) if listing else []
         self._review()
         return events
 
     def on_time(self, now: int) -> list[Event]:
         """Return the cancels and expiries that are known by `now`, in order of time, and then the settlements."""
-        orders = self._state.orders.values()
-        ended = [o for o in orders if o.ends_at + self._latency_ns <= now and not o.awaits_row]
-        events: list[Event] = []
-        for order in sorted(ended, key=lambda o: o.ends_at):
-            events.append(self._expire(order))
-            self._refresh(order.index)
+        due = {k: self._listings[k] for at, k in self._dues if at + self._latency_ns <= now}
+        ended = [
+            (order.ends_at, order.arrival, order, listing)
+            for listing in due.values()
+            for order in listing.held.orders.values()
+            if order.ends_at + self._latency_ns <= now and not order.awaits_row
+        ]
+        events = [listing.expire(order) for _, _, order, listing in sorted(ended)]
         if self._clearing.watched:
-            self._read()
             for index, fill in self._clearing.settle(now).items():
-                events += [fill, *(self._end(each, fill.occurred_at, now, None) for each in self._working[index][:])]
+                listing = self._listings[index]
+                events += [
+                    fill,
+                    *(listing.end(x, fill.occurred_at, now, None) for x in [*listing.held.orders.values()]),
+                ]
             self._review()
+        for listing in due.values():
+            self._refresh(listing)
         return events
-
-    def _expire(self, order: Working, known_at: int = 0) -> Event:
-        """End an order at its `ends_at`. The event is observed no earlier than `known_at`."""
-        at = order.ends_at
-        return self._end(order, at, max(at + self._latency_ns, known_at), order.cancel_reason)

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from functools import partial
 
 from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, plain, quantize
 from quorum.agents.common.order import PROTECTIVE
 from quorum.replay.engine import FILLS_RANK
-from quorum.replay.exchange.costs import FEE_STEP
-from quorum.replay.exchange.matching import Hit, Liquidity, Working
+from quorum.replay.exchange.costs import FEE_STEP, Costs
+from quorum.replay.exchange.listing import WOULD_TAKE, Listing
+from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.exchange.trading import WOULD_TAKE
+from quorum.replay.exchange.state import Working
 from quorum.research.gap.session import Counterparts, Session, Timed, live_rank, nearest
 from quorum.research.gap.steps import Step
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -130,7 +132,7 @@ class Venue(SimulatedExchange):
 
     def __init__(self, book: Book, reports: Reports, step: Step) -> None:
         """Start without positions."""
-        super().__init__(book)
+        super().__init__(book, partial(_SessionCosts, reports, step))
         self._reports, self._step = reports, step
 
     def submit(self, order: OrderRequested) -> list[Event]:
@@ -152,37 +154,42 @@ class Venue(SimulatedExchange):
         live = self._reports.held.get(paid.id)
         if live and live != held:
             paid = replace(paid, amount=quantize(paid.amount * held / live, FEE_STEP))
-        self._state.spent += paid.amount
+        self._state.net_outflow += paid.amount
         self._review()
         return paid
 
-    def _refusal(self, order: OrderRequested, index: int) -> str:
+    def _refusal(self, order: OrderRequested, listing: Listing | None) -> str:
         for answer in self._reports.of(order.id) if self._step >= Step.REJECTIONS else ():
             if isinstance(answer, OrderRejected) and answer.reason != WOULD_TAKE:  # which the next row decides
                 return answer.reason or "rejected"
-        return super()._refusal(order, index)
+        return super()._refusal(order, listing)
 
-    def _price(self, order: Working, hit: Hit, at: int) -> Decimal:
-        fills = self._fills(order, at, order.open) if self._step >= Step.PRICES else []
+
+class _SessionCosts(Costs):
+    """The fees and prices of the session's fills, from the steps that take them over."""
+
+    def __init__(self, reports: Reports, step: Step, venue: VenueSettings, instrument: Instrument) -> None:
+        super().__init__(venue, instrument)
+        self._reports, self._step = reports, step
+
+    def price(self, order: Working, hit: Hit, at: int) -> Decimal:
+        fills = self._fills(order, at) if self._step >= Step.PRICES else []
         if not fills:
-            return super()._price(order, hit, at)
-        average = _value(fills) / sum(fill.quantity for fill in fills)
-        return quantize(average, self._instruments[order.index].tick_size * FEE_STEP)
+            return super().price(order, hit, at)
+        return quantize(_value(fills) / sum(fill.quantity for fill in fills), self.instrument.tick_size * FEE_STEP)
 
-    def _fee(self, order: Working, hit: Hit, at: int, price: Decimal, quantity: Decimal) -> Decimal:
-        instrument = self._instruments[order.index]
+    def fee_of_fill(self, order: Working, hit: Hit, at: int, notional: Decimal) -> Decimal:
         if self._step >= Step.FEE_RATES:
-            fills = self._fills(order, at, order.open + quantity)
-            fills = fills or self._reports.nearest_fill(instrument.id, hit.liquidity, at)
-            costs = self._costs[order.index]
-            if any(x.fee != costs.fee(x.price, x.quantity, instrument.multiplier, hit.liquidity) for x in fills):
-                return plain(quantize(sum(fill.fee for fill in fills) * price * quantity / _value(fills), FEE_STEP))
-        return super()._fee(order, hit, at, price, quantity)
+            fills = self._fills(order, at) or self._reports.nearest_fill(self.instrument.id, hit.liquidity, at)
+            multiplier = self.instrument.multiplier
+            if any(x.fee != self.fee(x.price * x.quantity * multiplier, hit.liquidity) for x in fills):
+                return plain(quantize(sum(x.fee for x in fills) * notional / (_value(fills) * multiplier), FEE_STEP))
+        return self.fee(notional, hit.liquidity)
 
-    def _fills(self, order: Working, at: int, unfilled: Decimal) -> list[OrderFilled]:
+    def _fills(self, order: Working, at: int) -> list[OrderFilled]:
         """Return the session's fills that stand for this one. Many trades can share one time."""
         fills = self._reports.fills(order.request.id, at)
-        return [x for x in fills if x.occurred_at == at and x.quantity + x.leaves_quantity == unfilled] or fills
+        return [x for x in fills if x.occurred_at == at and x.quantity + x.leaves_quantity == order.open] or fills
 
 
 def _value(fills: list[OrderFilled]) -> Decimal:

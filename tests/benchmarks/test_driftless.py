@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from benchmarks.driftless import MOST_ERRORS, profit
-from quorum.replay.exchange import trading
-from quorum.replay.exchange.matching import Hit, Working, first_hit
+from quorum.replay.exchange import listing
+from quorum.replay.exchange.matching import Hit, first_hit
 from quorum.replay.exchange.path import Leg, Moment
+from quorum.replay.exchange.state import Working
 
 CASE = "collar, stop", "thin bars, 100 ms", range(5)
 
@@ -26,5 +27,5 @@ def test_a_stop_that_spares_the_rest_of_its_entry_is_detected(monkeypatch: pytes
         hits = (first_hit(stops, bar, Leg("inside", leg.start, extreme)) for extreme in bar.values[1:3])
         return next(filter(None, hits), found)
 
-    monkeypatch.setattr(trading, "first_hit", stops_first)
+    monkeypatch.setattr(listing, "first_hit", stops_first)
     assert profit(*CASE).errors > MOST_ERRORS

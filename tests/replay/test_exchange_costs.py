@@ -179,5 +179,5 @@ def test_fees_use_the_notional_and_the_maker_or_taker_rate() -> None:
     ("price", "fee"), [("0.5", "0"), ("1.5", "0.00000002"), ("2.5", "0.00000002"), ("2.51", "0.00000003")]
 )
 def test_fees_round_half_to_even_at_the_eighth_decimal(price: str, fee: str) -> None:
-    costs = Costs(book_of(taker_bps=0.0001).venue)
-    assert costs.fee(Decimal(price), Decimal(1), Decimal(1), "taker") == Decimal(fee)
+    costs = Costs(book_of(taker_bps=0.0001).venue, Instrument(id=COIN))
+    assert costs.fee(Decimal(price), "taker") == Decimal(fee)

@@ -84,7 +84,7 @@ def case_of(seed: int, row_count: int, order_count: int) -> Case:
         commands[after] += orders
         for sent in orders:
             if rng.random() < 0.3:
-                commands[rng.randint(after, row_count)].append(cancel(sent.id))
+                commands[rng.randint(after, row_count)].append(cancel(sent.id, sent.instrument))
     cuts = sorted(rng.choices(range(row_count), k=3))
     return Case(venue, rows, dict(commands), cuts)
 
@@ -229,7 +229,7 @@ def test_orders_never_overfill_and_end_at_most_once(case: Case) -> None:
             assert fill.quantity % INSTRUMENTS[IDS.index(request.instrument)].lot_size == 0
         ended = [event for event in answers if isinstance(event, ENDS)]
         assert len(ended) + (left == 0) <= 1
-        assert (not ended and left > 0) == (name in exchange._state.orders)
+        assert (not ended and left > 0) == any(name in held.orders for held in exchange._state.held)
         assert isinstance(answers[0], OrderRejected | OrderExpired if len(answers) == 1 and ended else OrderAccepted)
         assert not ended or answers[-1] is ended[0]
 
@@ -264,7 +264,7 @@ def test_positions_sum_the_fills_and_respect_reduce_only_and_short_limits(case: 
             assert before * after >= 0
             assert abs(after) < abs(before)
             note("a reduce-only order filled")
-    assert list(held.values()) == exchange._state.positions
+    assert list(held.values()) == [each.quantity for each in exchange._state.held]
     assert held[IDS[1]] >= 0
 
 
@@ -361,5 +361,5 @@ def test_a_snapshot_records_whether_an_order_has_met_a_market_row(kind: int) -> 
     unmet = exchange.snapshot()
     row = Row(kind, 60.0, (100.0, 100.0, 100.0, 100.0, 1.0, 60.0 * NS_PER_S))
     exchange.on_row(frame_of([row], IDS), 0)
-    assert msgspec.msgpack.decode(exchange.snapshot())["orders"]["a"]["met"]
-    assert not msgspec.msgpack.decode(unmet)["orders"]["a"]["met"]
+    assert not msgspec.msgpack.decode(exchange.snapshot())["held"][0]["orders"]["a"]["may_take"]
+    assert msgspec.msgpack.decode(unmet)["held"][0]["orders"]["a"]["may_take"]

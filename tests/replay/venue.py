@@ -160,13 +160,13 @@ def guard(
     )
 
 
-def cancel(name: str) -> CancelRequested:
+def cancel(name: str, instrument: str = COIN) -> CancelRequested:
     return CancelRequested(
         id=f"cancel {name}",
-        key=COIN,
+        key=instrument,
         occurred_at=0,
         observed_at=0,
-        instrument=COIN,
+        instrument=instrument,
         order=name,
         reason="not wanted",
     )

@@ -1,0 +1,319 @@
+"""Takes the working orders of an instrument along the path of a row, and fills them as the price reaches them.
+
+A bar does not show whether its high or its low came first. Where that matters, both ways are tried, and the one that
+leaves the book with less at the bar's close counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
+from quorum.agents.common.order import NOT_RESTING
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.frame import BAR
+from quorum.agents.scan.layout import UNBOUNDED
+from quorum.replay.exchange.clearing import Clearing
+from quorum.replay.exchange.matching import (
+    Hit,
+    Prices,
+    awaits_row,
+    first_hit,
+    match,
+    stays_marketable,
+    triggers_above,
+    would_lose,
+)
+from quorum.replay.exchange.path import Leg, Moment, beyond, ways
+from quorum.replay.exchange.state import Working
+from quorum.schemas.base import Event, derived_id
+from quorum.schemas.events.execution import (
+    PASSED,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    OrderRequested,
+    Side,
+)
+
+STOPPED = "its stop or target was reached"
+WOULD_TAKE = "the post-only order would have taken liquidity"
+NOTHING_TO_CLOSE = "no position left to close"
+AT_LIMIT = "the position would be worth more than max_notional"
+Ending = type[OrderCanceled | OrderRejected]
+
+
+class Listing:
+    """One instrument at the venue: the book's orders and position in it, and what a row does to them."""
+
+    def __init__(self, index: int, clearing: Clearing) -> None:
+        """Continue from the state of `clearing`."""
+        self.index, self.held, self._clearing = index, clearing.state.held[index], clearing
+        self._costs, self._instrument = clearing.costs[index], clearing.book.instruments[index]
+        self._book, self._latency_ns = clearing.book.name, clearing.latency_ns
+        self._is_contract = self._instrument.kind != "spot"
+        self._traded: dict[Side, Decimal] = {}
+        """Quantities that the book has bought and sold on the current row, if the venue caps them."""
+        self.bounds: Prices = UNBOUNDED
+        """Its row of the exchange's `watch.bounds`."""
+        self.due = NEVER
+        """When its next order or its contract ends by itself."""
+
+    # Arrival
+
+    def refusal(self, order: OrderRequested) -> str:
+        """Return why the venue rejects an order, or an empty string if it accepts it."""
+        held, orders = self.held, self.held.orders
+        if reason := self._costs.refusal(order, self._clearing.tape, self.index):
+            return reason
+        if order.protects and not order.exit_kind and held.entry != order.protects:
+            entry = orders.get(order.protects)
+            may_fill = entry and entry.request.role == "entry" and entry.open == entry.request.quantity
+            has_arrived = order.protects in self._clearing.state.known
+            return "the entry that it protects holds no position" if has_arrived and not may_fill else ""
+        if order.replaces and (order.replaces not in orders or orders[order.replaces].triggered):
+            return NOT_RESTING
+        if order.reduce_only and (held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO):
+            may_open = any(not other.reducing and other.request.side != order.side for other in orders.values())
+            return "" if may_open else "no position to reduce"
+        may_short = self._instrument.shortable or order.reduce_only
+        if not may_short and order.side == "sell" and order.quantity > held.quantity:
+            return f"not shortable: sells {order.quantity}, holds {max(held.quantity, ZERO)}"
+        return ""
+
+    def accept(self, request: OrderRequested, active_at: int) -> None:
+        """Add an order that arrives at `active_at`."""
+        held, state = self.held, self._clearing.state
+        reducing = request.reduce_only or (request.side == "sell" and not self._instrument.shortable)
+        is_dormant = request.protects != "" and not request.exit_kind and held.entry != request.protects
+        is_market, ends_at = request.order_type == "market", request.expires_at + 1 if request.expires_at else NEVER
+        told_at = active_at + self._latency_ns
+        order = held.orders[request.id] = Working(
+            request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
+        )
+        state.accepted += 1
+        if request.trigger_distance is None:
+            level = request.limit_price if request.order_type == "limit" else request.trigger_price
+            order.level = float(level) if level else 0.0
+        elif held.entry == request.protects:
+            self._anchor(order, request.trigger_distance)
+        if request.expires_at:
+            self.await_row(order)
+
+    def _anchor(self, order: Working, distance: Decimal) -> None:
+        """Set a trigger at a distance from the entry. One that is zero or negative never triggers."""
+        order.level = float((add if triggers_above(order) else subtract)(self.held.entry_price, distance))
+
+    def await_row(self, order: Working) -> None:
+        """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
+        order.awaits_row = awaits_row(order, self._clearing.tape.read(), self.index, self.held.orders.values())
+
+    # The path of a row
+
+    def pass_row(self, moment: Moment) -> list[Event]:
+        """Return what a row does to the orders and to the position. Each order trades once at most."""
+        events: list[Event] = []
+        opening, self._traded = Leg("open", moment.values[0], moment.values[0]), {}
+        waiting, arriving, ended = self._meeting(moment, opening, events)
+        self._follow(waiting, moment, opening, events)
+        if moment.kind == BAR and (waiting or arriving or self._is_contract):
+            waiting = [each for each in waiting if moment.last_at < each.ends_at or each.request.order_type != "limit"]
+            for leg in self._worse_way(waiting, moment):
+                self._follow(waiting, moment, leg, events)
+            closing = Leg("close", moment.values[3], moment.values[3])
+            self._follow(arriving, moment, closing, events)
+            if self._is_contract:
+                events += self._clearing.liquidate(self.index, moment, closing, is_last=True)
+        for order in waiting + arriving:
+            if not order.is_dormant:
+                order.may_take = order.is_taking = order.is_taking and stays_marketable(order, moment)
+        for order in ended:
+            if order.request.id in self.held.orders:
+                events.append(self.expire(order, moment.observed_at))
+        return events
+
+    def _meeting(self, moment: Moment, opening: Leg, events: list[Event]) -> tuple[list[Working], ...]:
+        """Return the orders that meet a row from its start, those that arrive in it, and those that end with it.
+
+        An order meets a row if it is active at the row's last instant, or at its open if the open may fill the order.
+        A post-only order that is marketable is rejected instead. Inside a bar, the open stands for the price then.
+        """
+        waiting, arriving, ended = [], [], []
+        for order in [*self.held.orders.values()]:
+            is_waiting = order.active_at <= moment.starts_at
+            if order.awaits_row and order.ends_at <= moment.occurred_at:
+                ended.append(order)
+            meets_at = moment.starts_at if is_waiting and order.awaits_row else moment.last_at
+            if not order.active_at <= meets_at < order.ends_at:
+                continue
+            if order.request.post_only and (hit := match(order, moment, opening)) and hit.liquidity == "taker":
+                events.append(self.end(order, order.active_at, moment.observed_at, WOULD_TAKE, OrderRejected))
+            elif is_waiting:
+                waiting.append(order)
+            else:
+                arriving.append(order)
+        return waiting, arriving, ended
+
+    def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Leg]:
+        """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
+        first, high, low = bar.values[:3]
+        falls, rises = (
+            first_hit(orders, bar, Leg("inside", first, low)),
+            first_hit(orders, bar, Leg("inside", first, high)),
+        )
+        if not (falls or rises or (self._is_contract and self.held.quantity)):
+            return ()
+        both = ways(bar)[:: -1 if self.held.quantity < ZERO else 1]  # of two equal ways, the one against the position
+        may_grow = self._is_contract or any(order.is_dormant for order in orders)
+        if bool(falls) + bool(rises) + may_grow < len(both):
+            return both[0]
+        return min(both, key=lambda way: self._try_way(orders, bar, way))
+
+    def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Leg]) -> Decimal:
+        """Follow a way with a copy of the state, and return the position's value at the close less what it has cost."""
+        state = self._clearing.state
+        kept = self.held, self._traded, state.net_outflow
+        trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
+        self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
+        waiting = [trial.orders[order.request.id] for order in orders]
+        for leg in way:
+            self._follow(waiting, bar, leg, [])
+        unit = multiply(exact(bar.values[3]), self._instrument.multiplier)
+        value = subtract(multiply(trial.quantity, unit), state.net_outflow)
+        self.held, self._traded, state.net_outflow = kept
+        state.held[self.index] = self.held
+        return value
+
+    def _follow(self, waiting: list[Working], moment: Moment, leg: Leg, events: list[Event]) -> None:
+        """Trade the orders that a leg reaches, nearest first, and take them from `waiting`. Append to `events`."""
+        while waiting and (found := first_hit(waiting, moment, leg)):
+            order, hit = found
+            if self._is_contract:
+                reached = leg.end if leg.start == leg.end else float(self._costs.reached(hit))
+                events += self._clearing.liquidate(self.index, moment, Leg(leg.phase, leg.start, reached))
+            waiting.remove(order)
+            self._reach(order, hit, moment, events)
+            if leg.phase == "inside":
+                leg = Leg(leg.phase, hit.price, leg.end)
+            elif leg.phase == "close" and hit.liquidity == "maker":
+                own = [each for each in waiting if each.request.protects == order.request.id]
+                waiting[:] = [each for each in waiting if each not in own]
+                self._follow(own, moment, beyond(moment, hit.price), events)
+            if order.request.protects:  # it may have ended its entry
+                waiting[:] = [each for each in waiting if each.request.id in self.held.orders]
+        if self._is_contract:
+            events += self._clearing.liquidate(self.index, moment, leg)
+
+    # One order
+
+    def _reach(self, order: Working, hit: Hit, moment: Moment, events: list[Event]) -> None:
+        """Trigger and fill an order that the price has reached.
+
+        A hit on the way to a bar's close is reported like one at its open, so the book learns of it before it sees that
+        close. Otherwise marks and breakers would value a position at a price that it never had.
+        """
+        request, was_taking = order.request, order.is_taking
+        is_limit = request.order_type == "limit"
+        takes = is_limit and (was_taking or hit.liquidity == "taker")
+        order.may_take = order.is_taking = takes and stays_marketable(order, moment)
+        if was_taking and moment.is_coarse:
+            return
+        at = moment.starts_at if hit.phase == "open" else moment.occurred_at
+        sent_at = at if hit.phase == "close" else moment.starts_at
+        observed_at = max(at, sent_at + self._latency_ns, moment.observed_at)
+        if request.protects and (entry := self.held.orders.get(request.protects)) and moment.last_at < entry.ends_at:
+            events.append(self.end(entry, at, observed_at, STOPPED))
+        if not (is_limit or order.triggered):
+            order.triggered = True
+            self.await_row(order)
+        if moment.is_coarse and not is_limit:
+            return  # a trade can trigger an order, but if there are quotes, only a quote fills it
+        price = self._costs.price(order, hit, at)
+        allowed, reason = self._allowed(order, hit, moment, price)
+        quantity = allowed
+        if allowed and self._costs.share:
+            traded = self._traded.get(request.side, ZERO)
+            quantity = self._costs.capped(allowed, request.side, moment, traded)
+            self._traded[request.side] = add(traded, quantity)
+        if quantity:
+            events.append(self._fill(order, hit, price, quantity, at, observed_at))
+        if not order.open:
+            del self.held.orders[request.id]
+        elif quantity == allowed:
+            events.append(self.end(order, at, observed_at, reason))
+
+    def _allowed(self, order: Working, hit: Hit, moment: Moment, price: Decimal) -> tuple[Decimal, str]:
+        """Return how much of an order the position and its own limits allow, and why the rest, if any, is canceled."""
+        request, instrument = order.request, self._instrument
+        left = self.held.quantity if request.side == "sell" else self.held.quantity.copy_negate()
+        if not order.reducing:
+            for guard in self.held.orders.values():
+                is_own = guard.request.protects == request.id and guard.level
+                if is_own and would_lose(order, guard, hit, moment, float(price)):
+                    return ZERO, PASSED
+            if request.max_notional is None:
+                return order.open, ""
+            most = floor_to_step(
+                divide(request.max_notional, multiply(price, instrument.multiplier)), instrument.lot_size
+            )
+            unfilled = subtract(order.open, request.quantity)
+            left = add(most, min(unfilled, left))  # less the position, or what the order has filled
+        allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
+        return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
+
+    def _fill(self, order: Working, hit: Hit, price: Decimal, quantity: Decimal, at: int, observed_at: int) -> Event:
+        """Book a fill and return its event. The first fill of an entry activates the orders that protect it."""
+        request, held, price = order.request, self.held, plain(price)
+        notional = multiply(multiply(price, quantity), self._instrument.multiplier)
+        fee = self._costs.fee_of_fill(order, hit, at, notional)
+        if request.role == "entry" and order.open == request.quantity:
+            held.entry, held.entry_price = request.id, price
+            for guard in held.orders.values():
+                if guard.is_dormant and guard.request.protects == request.id:
+                    guard.is_dormant, guard.active_at = False, max(guard.active_at, at)
+                    if guard.request.trigger_distance is not None:
+                        self._anchor(guard, guard.request.trigger_distance)
+        order.open = ZERO if quantity == order.open else plain(subtract(order.open, quantity))
+        if observed_at > order.told_at:  # noqa: PLR1730 # `max` costs five times as much
+            order.told_at = observed_at
+        fill = OrderFilled(
+            id=derived_id(request.id, "exchange", order.answers),
+            key=request.instrument,
+            occurred_at=at,
+            observed_at=order.told_at,
+            book=self._book,
+            cause=request.id,
+            order=request.id,
+            side=request.side,
+            quantity=quantity,
+            price=price,
+            fee=fee,
+            leaves_quantity=order.open,
+            liquidity=hit.liquidity,
+        )
+        order.answers += 1
+        self._clearing.record(self.index, fill, notional)
+        return fill
+
+    def expire(self, order: Working, known_at: int = 0) -> Event:
+        """End an order at its `ends_at`. The event is observed no earlier than `known_at`."""
+        return self.end(order, order.ends_at, max(order.ends_at + self._latency_ns, known_at), order.cancel_reason)
+
+    def end(self, order: Working, at: int, observed_at: int, reason: str | None, kind: Ending = OrderCanceled) -> Event:
+        """End an order, as expired if there is no reason. That is observed no earlier than the order's last event."""
+        del self.held.orders[order.request.id]
+        return ending(kind, order.request, order.answers, self._book, (at, max(observed_at, order.told_at)), reason)
+
+
+def ending(
+    kind: Ending, request: OrderRequested, number: int, book: str, times: tuple[int, int], reason: str | None
+) -> Event:
+    """Build the `number`-th and last event of an order: of this kind, or an expiry if there is no reason."""
+    id, key, order, (at, seen_at) = derived_id(request.id, "exchange", number), request.instrument, request.id, times
+    if reason is None:
+        return OrderExpired(id=id, key=key, occurred_at=at, observed_at=seen_at, book=book, cause=order, order=order)
+    return kind(id=id, key=key, occurred_at=at, observed_at=seen_at, book=book, cause=order, order=order, reason=reason)

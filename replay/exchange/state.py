@@ -1,0 +1,165 @@
+"""What the simulated exchange remembers: orders, positions, and what the market rows have shown.
+
+Positions follow the venue's own fills, which the book learns about later. Times are in ns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+
+from quorum.agents.common.kernels import Specialized, in_place
+from quorum.agents.common.money import ZERO
+from quorum.agents.common.position import Position
+from quorum.agents.common.snapshot import Moves
+from quorum.agents.frame import BAR, QUOTE, Columns, Frame
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.execution import OrderRequested
+
+
+class Working(msgspec.Struct, eq=False, gc=False):
+    """An order at the venue or on its way there. It is active from `active_at` up to, but not including, `ends_at`."""
+
+    request: OrderRequested
+    arrival: int
+    """Number of orders that the venue accepted before it."""
+    active_at: int
+    ends_at: int
+    open: Decimal
+    """Unfilled quantity."""
+    reducing: bool
+    """Whether it can only reduce the position, to zero at most."""
+    triggered: bool
+    """Whether it is a market order or has become one."""
+    is_dormant: bool
+    """Whether it protects an entry that has not filled yet."""
+    told_at: int
+    """`observed_at` of its last event."""
+    answers: int = 1
+    """Number of its events so far."""
+    level: float = 0.0
+    """Limit or trigger price; 0 for a market order, and while it depends on an entry that has not filled yet."""
+    may_take: bool = True
+    """Whether it has not come to rest yet: it has met no row, or `is_taking`."""
+    is_taking: bool = False
+    """Whether it is a limit order that has been marketable ever since it arrived."""
+    cancel_reason: str | None = None
+    """Set if `ends_at` is the time of a cancel, not the order's own expiry."""
+    awaits_row: bool = False
+    """Whether only a row can show if the order filled before `ends_at`."""
+
+
+class Held(Position, kw_only=True):
+    """The book's position and orders in one instrument."""
+
+    orders: dict[str, Working] = msgspec.field(default_factory=dict)
+    """By id, in order of arrival."""
+    entry: str = ""
+    """Id of the last entry that filled."""
+    entry_price: Decimal = ZERO
+    """Price of its first fill."""
+    fills: tuple[tuple[int, Decimal], ...] = ()
+    """Time and signed quantity of the latest fills. This field and the next ones are kept for contracts only."""
+    last_fill: str = ""
+    known_at: int = 0
+    """When the book learns of the last fill."""
+    entered_at: int = 0
+    """When an order last took liquidity to add to the position."""
+    funded_at: int = 0
+
+
+class Seen(NamedTuple):
+    """What the rows so far have shown of each instrument."""
+
+    source: np.ndarray
+    """int64: the most detailed kind of row seen. Quotes are more detailed than trades, and trades more than bars."""
+    last_price: np.ndarray
+    """float64: 0 if there is none yet."""
+    last_at: np.ndarray
+    """int64: `occurred_at` of the last row."""
+    next_at: np.ndarray
+    """int64: end of the next bar, if it follows the last one without a gap."""
+
+
+class ExchangeState(msgspec.Struct):
+    """The exchange's complete state. Lists and arrays are indexed by instrument, in the book's order."""
+
+    instruments: tuple[str, ...]
+    held: list[Held]
+    seen: Seen
+    known: dict[str, None] = {}
+    """Ids of the orders that were accepted or refused, oldest first."""
+    accepted: int = 0
+    """Number of orders accepted so far."""
+    net_outflow: Decimal = ZERO
+    """Cash paid for positions, fees and funding so far, less cash received."""
+
+    def moved_to(self, instruments: Sequence[str]) -> ExchangeState:
+        """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""
+        open_in = {name for name, held in zip(self.instruments, self.held, strict=True) if held.quantity or held.orders}
+        if lost := sorted(open_in.difference(instruments)):
+            raise BookError(
+                f"the simulated exchange has positions or orders in {', '.join(lost)}, which the book does not trade: "
+                "add them to `instruments` again with `closing: true` until they are closed"
+            )
+        fresh, moves = empty_state(instruments), Moves(self.instruments, instruments)
+        held, seen = moves.items(self.held, fresh.held), Seen(*map(moves.rows, self.seen, fresh.seen))
+        return msgspec.structs.replace(self, instruments=fresh.instruments, held=held, seen=seen)
+
+
+def empty_state(instruments: Sequence[str]) -> ExchangeState:
+    """Return the state of a venue without positions and orders."""
+    source, last_at, next_at = np.zeros((3, len(instruments)), np.int64)
+    seen = Seen(source, np.zeros(len(instruments)), last_at, next_at)
+    return ExchangeState(tuple(instruments), [Held() for _ in instruments], seen)
+
+
+class Tape:
+    """The market rows that have passed. They are read only when something asks what they have shown."""
+
+    def __init__(self, seen: Seen) -> None:
+        """Continue from `seen`, which is updated in place."""
+        self._seen, self._see = seen, Specialized(_see)
+        self._frame: Frame | None = None
+        self._lo = self._hi = 0
+
+    def add(self, frame: Frame, lo: int, hi: int) -> None:
+        """Append the rows [lo, hi)."""
+        if frame is not self._frame:
+            self.read()
+            self._frame, self._lo = frame, lo
+        self._hi = hi
+
+    def read(self) -> Seen:
+        """Return what all rows so far have shown."""
+        if self._lo < self._hi and self._frame is not None:
+            self._see.call(self._frame.columns, self._lo, self._hi, self._seen)
+            self._lo = self._hi
+        return self._seen
+
+
+@in_place
+def _see(frame: Columns, lo: int, hi: int, seen: Seen) -> None:
+    """Update each instrument's entries in `seen` with rows [lo, hi)."""
+    kind, instrument, _, occurred_at, _, values = frame
+    source, last_price, last_at, next_at = seen
+    row = lo
+    while row < hi:
+        i = instrument[row]
+        finest = source[i]
+        while row < hi and instrument[row] == i:
+            finest = max(finest, kind[row])
+            row += 1
+        source[i], last = finest, row - 1
+        last_at[i] = next_at[i] = occurred_at[last]
+        if kind[last] == BAR:
+            last_price[i] = values[last, 3]
+            next_at[i] += int(values[last, 5])
+        elif kind[last] == QUOTE:
+            last_price[i] = (values[last, 0] + values[last, 1]) / 2.0
+        else:
+            last_price[i] = values[last, 0]

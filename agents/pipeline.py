@@ -20,9 +20,10 @@ from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk import constraints, custom, decisions, expiry
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, faults, fills, gaps, losses, rates, rolling, slippage
+from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.strategy import exits, gap, manual, model, rolls, routing, rule, votes
-from quorum.agents.voting import consensus, outcomes, questions, screen
+from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -37,13 +38,12 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "NewsPublished": (ingestion.on_news_published, questions.on_news_published),
     "NewsVetted": (Market.on_news_vetted, questions.on_news_vetted, rule.on_news_vetted),
     "NewsDiscarded": (questions.on_news_discarded,),
-    "TextAccepted": (ingestion.on_text_accepted,), "TextRejected": (ingestion.on_text_rejected,),
+    "TextAccepted": (ingestion.on_text_reviewed,), "TextRejected": (ingestion.on_text_reviewed,),
     "HistoryGiven": (Market.on_history_given, rule.on_history_given, model.on_started),
-    "VerdictRequested": (Rollout.on_verdict_requested, screen.on_verdict_requested, consensus.on_verdict_requested),
-    "VerdictGiven": (Rollout.on_verdict_given, rates.on_verdict, screen.on_verdict_given, consensus.on_answer,
-        outcomes.on_opinion),
-    "VerdictFailed": (rates.on_verdict, screen.on_verdict_failed, consensus.on_answer),
-    "QuestionScreened": (consensus.on_question_screened,), "OutcomeMeasured": (consensus.on_outcome_measured,),
+    "VerdictRequested": (rounds.on_verdict_requested, screen.on_verdict_requested, consensus.on_verdict_requested),
+    "VerdictGiven": (rounds.on_verdict, rates.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion),
+    "VerdictFailed": (rates.on_verdict, screen.on_answer, consensus.on_answer),
+    "QuestionScreened": (consensus.on_question_screened,), "OutcomeMeasured": (accuracy.on_outcome_measured,),
     "ConsensusReached": (rates.on_vote, losses.on_consensus_reached, votes.on_consensus_reached, outcomes.on_opinion),
     "ConsensusFailed": (rates.on_vote, losses.on_consensus_failed),
     "ModelStageChanged": (consensus.on_model_stage_changed, votes.on_model_stage_changed),
@@ -91,7 +91,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
-    "ClockTicked": (Rollout.on_clock_ticked, questions.on_clock_ticked, gaps.on_time, board.on_clock_ticked,
+    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, gaps.on_time, board.on_clock_ticked,
         constraints.on_clock_ticked, routing.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked,
         rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
         decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time,
@@ -105,6 +105,7 @@ ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.a
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
+    (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: not isinstance(book.strategy.rule, str) and not model_of(book), (model,): model_of,
     (exits, stops): lambda book: book.exits.is_on, (routing,): lambda book: book.execution.route,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from quorum.schemas.events.verdicts import VerdictGiven
 
 NEAREST_ATR = 0.1
@@ -11,23 +13,22 @@ FARTHEST = 0.5
 MIN_DISTANCE = 1e-6
 
 
-def levels_of(vote: VerdictGiven, price: float, atr: float) -> tuple[dict[str, float | None], str]:
-    """Return the plausible stop and target of a verdict, and why the others are ignored.
+def plausible(verdict: VerdictGiven, price: float, atr: float) -> tuple[VerdictGiven, str]:
+    """Return a verdict without its stop and target if they are implausible, and the reasons.
 
     `price` and `atr` are the values that the model was shown.
     """
-    if vote.action == "HOLD":
-        return {}, ""
-    side = 1 if vote.action == "BUY" else -1
-    given = (("stop_price", vote.stop_price, -side), ("target_price", vote.target_price, side))
-    levels: dict[str, float | None] = {}
-    ignored: list[str] = []
-    for name, level, beyond in given:
-        reason = "" if level is None else _objection(level, price, atr, beyond)
-        levels[name] = None if reason else level
-        if reason:
+    if verdict.action == "HOLD":
+        return verdict, ""
+    side, ignored = 1 if verdict.action == "BUY" else -1, []
+    for name, level, beyond in (
+        ("stop_price", verdict.stop_price, -side),
+        ("target_price", verdict.target_price, side),
+    ):
+        if level is not None and (reason := _objection(level, price, atr, beyond)):
+            verdict = replace(verdict, **{name: None})
             ignored.append(f"{name} {level:g} {reason} {price:g}")
-    return levels, "; ".join(ignored)
+    return verdict, "; ".join(ignored)
 
 
 def _objection(level: float, price: float, atr: float, beyond: int) -> str:

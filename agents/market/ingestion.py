@@ -64,20 +64,17 @@ def _vet(market: Market, event: Event, source: str, text: str, *, headline: str,
     entry = _record(market, event, source, tokens, headline)
     if (screening := screen(text)).score >= FLAGGED_FROM:
         claim = ", ".join(screening.rules)
-        yield _flag(market, event, entry, text, "injection", claim=claim, score=screening.score)
+        yield _flag(market, event, entry, text, "injection", claim, score=screening.score)
         return
     released = _claiming_the_same(market, entry, market.state.ingestion.waiting.values()) if own else []
+    needs_source = market.book.text.second_source_wait_min and entry.claims
     if _is_again(market, entry, tokens, released=bool(released)):
         yield market.emit(NewsDiscarded, event, event.key, source=source, reason="duplicate")
     elif (move_pct := _missing_move(market, event, tokens)) is not None:
         claim = " ".join(token for token in tokens if token in MOVE_CLAIMS)
-        yield _flag(market, event, entry, text, "no_price_move", claim=claim, move_pct=move_pct)
-    elif (
-        market.book.text.second_source_wait_min
-        and entry.claims
-        and not (released or _is_corroborated(market, entry, own=own))
-    ):
-        yield _flag(market, event, entry, text, "uncorroborated", claim=", ".join(entry.claims))
+        yield _flag(market, event, entry, text, "no_price_move", claim, move_pct=move_pct)
+    elif needs_source and not (released or (own and _claiming_the_same(market, entry, market.state.ingestion.vetted))):
+        yield _flag(market, event, entry, text, "uncorroborated", ", ".join(entry.claims))
     else:
         for each in released:
             del market.state.ingestion.waiting[each.id]
@@ -93,10 +90,8 @@ def _unfit(market: Market, event: Event, source: str, tokens: list[str]) -> str:
         name = source.casefold()
         if market.state.ingestion.names.get(skeleton(source), name) != name:
             return "disguised"
-    if (
-        event.id in market.state.ingestion.waiting
-    ):  # from the other topic; a person who accepts that id means the first text
-        return "duplicate"
+    if event.id in market.state.ingestion.waiting:
+        return "duplicate"  # from the other topic; a person who accepts that id means the first text
     if not tokens:
         return "empty"
     return "stale" if event.observed_at - event.occurred_at > market.book.text.max_age_s * NS_PER_S else ""
@@ -184,22 +179,13 @@ def _was_worded_before(market: Market, tokens: list[str], key: str, now: int) ->
     while seen and (len(seen) >= MAX_REMEMBERED or next(iter(seen.values())) < oldest):
         del seen[next(iter(seen))]
     fingerprint = blake2b(" ".join(tokens).encode(), digest_size=8).hexdigest()
-    each = [f"{fingerprint}/{instrument}" for instrument in _concerned(market, key)]
-    if fingerprint in seen or all(entry in seen for entry in each):
+    concerned = market.view.concerned(key)
+    if fingerprint in seen or all(f"{fingerprint}/{instrument}" in seen for instrument in concerned):
         return True
-    seen |= {entry: now for entry in _entries(market, fingerprint, key) if entry not in seen}
-    return False
-
-
-def _entries(market: Market, fingerprint: str, key: str) -> list[str]:
-    """Return the entries of `seen` for a text."""
-    concerned = _concerned(market, key)
     is_for_all = len(concerned) == len(market.view.instruments)
-    return [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]
-
-
-def _concerned(market: Market, key: str) -> list[str]:
-    return [instrument for instrument in market.view.instruments if market.view.concerns(key, instrument)]
+    for entry in [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]:
+        seen.setdefault(entry, now)
+    return False
 
 
 # Claims
@@ -207,15 +193,11 @@ def _concerned(market: Market, key: str) -> list[str]:
 
 def _missing_move(market: Market, event: Event, tokens: list[str]) -> float | None:
     """Return the largest price move, in percent, if a text claims a violent move that did not happen, else None."""
-    moves = [
-        window_move_pct(row)
-        for instrument, row in zip(market.view.instruments, market.view.market.rows, strict=True)
-        if row[BARS] > ANCHOR_BARS and market.view.concerns(event.key, instrument)
-    ]
-    largest = max((abs(move) for move in moves), default=None)
-    if largest is None or largest >= market.book.text.crash_move_pct:
+    if MOVE_CLAIMS.isdisjoint(tokens):
         return None
-    return largest if any(token in MOVE_CLAIMS for token in tokens) else None
+    rows = (market.state.rows[k] for k in market.view.concerned(event.key).values())
+    largest = max((abs(window_move_pct(row)) for row in rows if row[BARS] > ANCHOR_BARS), default=None)
+    return None if largest is None or largest >= market.book.text.crash_move_pct else largest
 
 
 def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
@@ -241,11 +223,6 @@ def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[Com
     return [each for each, is_alike in zip(near, alike, strict=True) if is_alike]
 
 
-def _is_corroborated(market: Market, entry: ComparedText, *, own: bool) -> bool:
-    """Return whether another source has made the same claim in a vetted text."""
-    return own and bool(_claiming_the_same(market, entry, market.state.ingestion.vetted))
-
-
 # Answers
 
 
@@ -268,7 +245,6 @@ def _flag(
     entry: ComparedText,
     text: str,
     reason: str,
-    *,
     claim: str,
     move_pct: float = 0.0,
     score: int = 0,
@@ -302,33 +278,17 @@ def _flag(
     )
 
 
-# Decisions by people
-
-
-def on_text_accepted(market: Market, event: TextAccepted) -> Iterator[Event]:
-    """Vet a waiting text."""
-    entry = _awaited(market, event, event.text)
-    yield _pass(market, event, entry, text=entry.id) if entry else _too_late(market, event, event.text)
-
-
-def on_text_rejected(market: Market, event: TextRejected) -> Iterator[Event]:
-    """Discard a waiting text."""
-    entry = _awaited(market, event, event.text)
-    if entry:
-        yield market.emit(NewsDiscarded, event, entry.key, source=entry.source, reason="rejected", text=entry.id)
-    else:
-        yield _too_late(market, event, event.text)
-
-
-def _awaited(market: Market, event: Event, text: str) -> ComparedText | None:
-    """Remove and return a waiting text, or None if it no longer waits."""
+def on_text_reviewed(market: Market, event: TextAccepted | TextRejected) -> Iterator[Event]:
+    """Vet or discard a waiting text."""
     _forget(market, event.observed_at)
-    return market.state.ingestion.waiting.pop(text, None)
-
-
-def _too_late(market: Market, event: Event, text: str) -> Event:
-    notice = f"text {text} does not wait for a person: it was decided, came too late, or is unknown"
-    return market.emit(AlertRaised, event, severity="warning", text=notice)
+    entry = market.state.ingestion.waiting.pop(event.text, None)
+    if entry is None:
+        notice = f"text {event.text} does not wait for a person: it was decided, came too late, or is unknown"
+        yield market.emit(AlertRaised, event, severity="warning", text=notice)
+    elif isinstance(event, TextAccepted):
+        yield _pass(market, event, entry, text=entry.id)
+    else:
+        yield market.emit(NewsDiscarded, event, entry.key, source=entry.source, reason="rejected", text=entry.id)
 
 
 def window_move_pct(row: Floats) -> float:

@@ -6,36 +6,52 @@ vote is still asked: they are compared on the same questions, and a demotion giv
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterator
 from hashlib import sha256
 from itertools import takewhile
 from typing import Any, cast
 
 import msgspec
 
-from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import NEVER, Moves, State
-from quorum.agents.rollout.record import TrackRecord, accuracy_of, deterioration, objection, silence
-from quorum.agents.rollout.rounds import Question, Round
+from quorum.agents.rollout.record import TrackRecord, objection
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import Panel, View
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.rollout import (
     VOTING,
-    CandidateScored,
     DemotionRequested,
     ModelStageChanged,
     PromotionRequested,
     Stage,
 )
-from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
 from quorum.schemas.fields import as_name
 
 NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
+
+
+class Question(msgspec.Struct):
+    """One question of a round."""
+
+    instrument: str
+    deadline_at: int
+    answers: dict[str, tuple[int, float]] = {}
+    """By model: the side that it took on time, and the price by then. A slow model gains nothing from what it saw."""
+
+
+class Round(msgspec.Struct, kw_only=True):
+    """Questions by id. Those asked before `deadline_at`, the first one's, belong to the round."""
+
+    incumbent: str
+    deadline_at: int
+    ends_at: int
+    weight: float
+    """Its share of an outcome. It is set before anybody answers, so abstaining cannot shift it between rounds."""
+    questions: dict[str, Question] = {}
+    due: int = 0
+    """Time at which it closes: after the last deadline and, if anybody took a side, after the horizon."""
 
 
 class Trial(msgspec.Struct, kw_only=True):
@@ -65,15 +81,14 @@ class RolloutState(State, kw_only=True):
 
 
 class Rollout(Agent[RolloutState]):
-    """Measures candidates, and moves them between stages."""
+    """Moves candidates between stages. `agents.rollout.rounds` measures them."""
 
     name = "rollout"
 
     def __init__(self, view: View) -> None:
         """Start every candidate in shadow mode."""
         super().__init__(view, RolloutState(trials={}))
-        self._settings = view.book.rollout
-        self._replaces = {each.model: each.replaces for each in self._settings.candidates}
+        self._replaces = {each.model: each.replaces for each in self.book.rollout.candidates}
         self._start()
 
     def restored(self, moves: Moves) -> None:
@@ -112,104 +127,23 @@ class Rollout(Agent[RolloutState]):
                 trial.rival, trial.in_stage, trial.is_announced = rival, 0.0, False
                 trial.record.lead = trial.record.lag = 0.0
 
-    # Measuring
-
-    def on_verdict_requested(self, event: VerdictRequested) -> Iterable[Event]:
-        """Open a candidate's round, or add a question to one that has just begun."""
-        trial, now = self.state.trials.get(event.model), event.observed_at
-        if trial is None:
-            return ()
-        if not trial.rounds or now >= trial.rounds[-1].deadline_at:
-            horizon = self._settings.horizon_min * NS_PER_MIN
-            weight, trial.asked_at = min(1.0, (now - trial.asked_at) / horizon), now
-            incumbent = self.incumbent(event.model)
-            trial.rounds.append(
-                Round(incumbent=incumbent, deadline_at=event.deadline_at, ends_at=now + horizon, weight=weight)
-            )
-        trial.rounds[-1].questions[event.question] = Question(event.instrument, event.deadline_at)
-        self._reset_due()
-        return ()
-
-    def on_verdict_given(self, event: VerdictGiven) -> Iterable[Event]:
-        """Record the answer of a candidate or an incumbent, as the vote would count it.
-
-        An answer at a stale price counts as HOLD: nobody could trade it, and the model may know the present price.
-        """
-        for name, trial in self.state.trials.items():
-            asked = next((each for each in reversed(trial.rounds) if event.question in each.questions), None)
-            if asked and event.model in (name, asked.incumbent):
-                is_stale = self._is_stale(asked.questions[event.question].instrument, event.observed_at)
-                asked.note(
-                    event, "HOLD" if is_stale else self.view.voting.consensus.counted(event, self.book)[0], self._price
-                )
-        if self._replaces:
-            self._reset_due()
-        return ()
-
-    def on_clock_ticked(self, event: ClockTicked) -> list[Event]:
-        """Close the rounds that are over, and act on the new records."""
-        answers: list[Event] = []
-        if event.observed_at >= self.state.due:
-            for name, trial in self.state.trials.items():
-                while trial.rounds and trial.rounds[0].due <= event.observed_at:
-                    answers += self._close(event, name, trial, trial.rounds.pop(0))
-            self._reset_due()
-        return answers
-
-    def _close(self, cause: Event, name: str, trial: Trial, ended: Round) -> Iterator[Event]:
-        record, results = trial.record, ended.outcomes(name, self._price)
-        has_answered = ended.answered_by(name)
-        if has_answered or ended.answered_by(ended.incumbent):
-            record.attend(has_answered=has_answered)
-        added = record.add(results, ended.weight)
-        if ended.incumbent == self.incumbent(name):
-            record.compare(results, ended.weight)
-            trial.in_stage += added
-        performance, against = record.performance(), self.objection(name)
-        fields: dict[str, Any] = {"model": name, "incumbent": ended.incumbent, "stage": trial.stage}
-        yield self.emit(CandidateScored, cause, **fields, performance=performance, objection=against)
-        if trial.stage in VOTING and (worse := deterioration(record, self._settings)):
-            yield from self._demote(cause, name, "shadow", worse)
-            trial.record = TrackRecord()  # its good past says nothing about what it has become
-        elif trial.stage in VOTING and (silent := silence(record)):
-            yield from self._demote(cause, name, "shadow", silent)
-        elif performance.high < self._settings.min_accuracy:
-            bar = f"{self._settings.min_accuracy:.1%}"
-            yield from self._demote(cause, name, "stopped", f"{accuracy_of(performance)} is clearly below {bar}")
-            trial.rounds.clear()
-        elif not against and self._settings.auto_promote:
-            yield self._move(cause, name, NEXT[trial.stage], f"{accuracy_of(performance)} allows it")
-        elif not against and not trial.is_announced:
-            trial.is_announced = True
-            text = f"{name} may be promoted; see `quorum models status {self.book.name}`"
-            yield self.emit(AlertRaised, cause, severity="info", text=text)
-
     def objection(self, model: str) -> str:
         """Return why a candidate cannot be promoted now, or an empty string."""
         trial = self.state.trials[model]
         if trial.stage not in NEXT:
             return "it has a full vote" if trial.stage == "full" else "it was stopped"
-        return objection(trial.record, round(trial.in_stage), self._settings)
+        return objection(trial.record, round(trial.in_stage), self.book.rollout)
 
-    def _price(self, instrument: str) -> float:
-        price: float = self.view.market.rows.item(self.index_of[instrument], PRICE)
-        return price
-
-    def _is_stale(self, instrument: str, now: int) -> bool:
-        priced_at: int = self.view.market.seen.item(self.index_of[instrument], SEEN_OCCURRED_AT)
-        return now - priced_at > self.book.risk.max_price_age_s * NS_PER_S
-
-    def _reset_due(self) -> None:
+    def reset_due(self) -> None:
+        """Ask for a clock tick when the next round closes."""
         self.state.due = min([each.rounds[0].due for each in self.state.trials.values() if each.rounds], default=NEVER)
-
-    # Stages
 
     def on_promotion_requested(self, event: PromotionRequested) -> list[Event]:
         """Promote a candidate by one stage, if its record allows it."""
         if reason := self._unknown(event.model) or self.objection(event.model):
             return [self.refusal(event, f"{event.model} cannot be promoted: {reason}")]
         stage = NEXT[self.state.trials[event.model].stage]
-        return [self._move(event, event.model, stage, event.reason, event.operator)]
+        return [self.move(event, event.model, stage, event.reason, event.operator)]
 
     def on_demotion_requested(self, event: DemotionRequested) -> list[Event]:
         """Return a candidate to shadow mode. It keeps its record."""
@@ -217,26 +151,22 @@ class Rollout(Agent[RolloutState]):
         if trial is None or trial.stage not in VOTING:
             reason = self._unknown(event.model) or "it has no vote"
             return [self.refusal(event, f"{event.model} cannot be demoted: {reason}")]
-        return [self._move(event, event.model, "shadow", event.reason, event.operator)]
+        return [self.move(event, event.model, "shadow", event.reason, event.operator)]
 
     def on_book_changed(self, event: BookChanged) -> Iterator[Event]:
         """End the trials of removed candidates, and restart those of changed ones: a record belongs to one version."""
         trials = self.state.trials
         for name, trial in list(trials.items()):
             if name not in self._replaces:
-                yield self._move(event, name, "removed", "it is no longer among rollout.candidates")
+                yield self.move(event, name, "removed", "it is no longer among rollout.candidates")
                 del trials[name]
             elif trial.restart:
                 trials[name] = Trial(version=version_of(self.book, name))
-                yield self._move(event, name, "shadow", trial.restart)
-        self._reset_due()
+                yield self.move(event, name, "shadow", trial.restart)
+        self.reset_due()
 
-    def _demote(self, cause: Event, name: str, stage: Stage, reason: str) -> Iterator[Event]:
-        yield self._move(cause, name, stage, reason)
-        fate = "is no longer asked" if stage == "stopped" else "has lost its vote"
-        yield self.emit(AlertRaised, cause, severity="warning", text=f"{name} {fate}: {reason}")
-
-    def _move(self, cause: Event, name: str, stage: Stage, reason: str, operator: str = "") -> Event:
+    def move(self, cause: Event, name: str, stage: Stage, reason: str, operator: str = "") -> Event:
+        """Put a candidate into a stage."""
         trial = self.state.trials[name]
         trial.stage, trial.in_stage, trial.is_announced = stage, 0.0, False
         self._follow_incumbents()

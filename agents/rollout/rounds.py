@@ -6,67 +6,115 @@ asking more often does not make a record look more certain.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterable, Iterator
 
-import msgspec
-
-from quorum.agents.rollout.record import Outcome
-from quorum.schemas.events.verdicts import Action, VerdictGiven
+from quorum.agents.rollout.agent import NEXT, Question, Rollout, Round, Trial
+from quorum.agents.rollout.record import Outcome, TrackRecord, accuracy_of, deterioration, silence
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.rollout import VOTING, CandidateScored, Stage
+from quorum.schemas.events.verdicts import Action, VerdictGiven, VerdictRequested
 
 SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
 
 
-class Answer(msgspec.Struct, frozen=True):
-    """A side, and the price when it became known. A slow model gains nothing from what it saw meanwhile."""
+def on_verdict_requested(rollout: Rollout, event: VerdictRequested) -> Iterable[Event]:
+    """Open a candidate's round, or add a question to one that has just begun."""
+    trial, now = rollout.state.trials.get(event.model), event.observed_at
+    if trial is None:
+        return ()
+    if not trial.rounds or now >= trial.rounds[-1].deadline_at:
+        horizon, incumbent = rollout.book.rollout.horizon_min * NS_PER_MIN, rollout.incumbent(event.model)
+        weight, trial.asked_at = min(1.0, (now - trial.asked_at) / horizon), now
+        trial.rounds.append(
+            Round(incumbent=incumbent, deadline_at=event.deadline_at, ends_at=now + horizon, weight=weight)
+        )
+    last = trial.rounds[-1]
+    last.questions[event.question] = Question(event.instrument, event.deadline_at)
+    last.due = max(last.due, event.deadline_at)
+    rollout.reset_due()
+    return ()
 
-    side: int
-    price: float
 
-    def move(self, price: float) -> int:
-        """Return the direction of the move to a later price."""
-        return (price > self.price) - (price < self.price)
+def on_verdict(rollout: Rollout, event: VerdictGiven) -> Iterable[Event]:
+    """Record the first answer of a candidate or an incumbent if it is on time, as the vote would count it.
+
+    An answer at a stale price counts as HOLD: nobody could trade it, and the model may know the present price.
+    """
+    view = rollout.view
+    for name, trial in rollout.state.trials.items():
+        asked = next((each for each in reversed(trial.rounds) if event.question in each.questions), None)
+        if asked is None or event.model not in (name, asked.incumbent):
+            continue
+        question = asked.questions[event.question]
+        if event.observed_at <= question.deadline_at and event.model not in question.answers:
+            k = view.index_of[question.instrument]
+            is_stale = event.observed_at - view.priced_at(k) > view.book.risk.max_price_age_s * NS_PER_S
+            side = 0 if is_stale else SIDES[view.voting.consensus.counted(event, view.book)[0]]
+            question.answers[event.model] = side, view.price(k)
+            asked.due = max(asked.due, asked.ends_at if side else 0)
+    rollout.reset_due()
+    return ()
 
 
-class Question(msgspec.Struct):
-    """One question of a round, with the answers that came on time, by model."""
+def on_clock_ticked(rollout: Rollout, event: ClockTicked) -> list[Event]:
+    """Close the rounds that are over, and act on the new records."""
+    answers: list[Event] = []
+    if event.observed_at >= rollout.state.due:
+        for name, trial in rollout.state.trials.items():
+            while trial.rounds and trial.rounds[0].due <= event.observed_at:
+                answers += _close(rollout, event, name, trial, trial.rounds.pop(0))
+        rollout.reset_due()
+    return answers
 
-    instrument: str
-    deadline_at: int
-    answers: dict[str, Answer] = msgspec.field(default_factory=dict)
+
+def _close(rollout: Rollout, cause: Event, name: str, trial: Trial, ended: Round) -> Iterator[Event]:
+    record, settings, questions = trial.record, rollout.book.rollout, ended.questions.values()
+    has_answered = all(name in each.answers for each in questions)
+    if has_answered or all(ended.incumbent in each.answers for each in questions):
+        record.attend(has_answered=has_answered)
+    results = [_outcome(rollout, each, name, ended.incumbent) for each in questions]
+    added = record.add(results, ended.weight)
+    if ended.incumbent == rollout.incumbent(name):
+        record.compare(results, ended.weight)
+        trial.in_stage += added
+    now, against = record.performance(), rollout.objection(name)
+    yield rollout.emit(
+        CandidateScored,
+        cause,
+        model=name,
+        incumbent=ended.incumbent,
+        stage=trial.stage,
+        performance=now,
+        objection=against,
+    )
+    if trial.stage in VOTING and (worse := deterioration(record, settings)):
+        yield from _demote(rollout, cause, name, "shadow", worse)
+        trial.record = TrackRecord()  # its good past says nothing about what it has become
+    elif trial.stage in VOTING and (silent := silence(record)):
+        yield from _demote(rollout, cause, name, "shadow", silent)
+    elif now.high < settings.min_accuracy:
+        reason = f"{accuracy_of(now)} is clearly below {settings.min_accuracy:.1%}"
+        yield from _demote(rollout, cause, name, "stopped", reason)
+        trial.rounds.clear()
+    elif not against and settings.auto_promote:
+        yield rollout.move(cause, name, NEXT[trial.stage], f"{accuracy_of(now)} allows it")
+    elif not against and not trial.is_announced:
+        trial.is_announced = True
+        text = f"{name} may be promoted; see `quorum models status {rollout.book.name}`"
+        yield rollout.emit(AlertRaised, cause, severity="info", text=text)
 
 
-class Round(msgspec.Struct, kw_only=True):
-    """Questions by id. Those asked before `deadline_at`, the first one's, belong to the round."""
+def _outcome(rollout: Rollout, question: Question, name: str, incumbent: str) -> Outcome:
+    """Return the result of a question at the current price."""
+    price = rollout.view.price(rollout.index_of[question.instrument])
+    (side, own), (other_side, other) = (question.answers.get(model, (0, price)) for model in (name, incumbent))
+    move, other_move = ((price > then) - (price < then) for then in (own, other))
+    return Outcome(question.instrument, side, move, other_side * other_move)
 
-    incumbent: str
-    deadline_at: int
-    ends_at: int
-    weight: float
-    """Its share of an outcome. It is set before anybody answers, so abstaining cannot shift it between rounds."""
-    questions: dict[str, Question] = msgspec.field(default_factory=dict)
 
-    @property
-    def due(self) -> int:
-        """Time at which the round closes. If nobody took a side, there is no horizon to wait for."""
-        questions = self.questions.values()
-        has_sides = any(answer.side for each in questions for answer in each.answers.values())
-        return max(self.ends_at if has_sides else 0, *(each.deadline_at for each in questions))
-
-    def note(self, verdict: VerdictGiven, action: Action, price_of: Callable[[str], float]) -> None:
-        """Keep a model's first answer to a question of this round, if it is on time. It counts as `action`."""
-        question = self.questions.get(verdict.question)
-        if question is not None and verdict.observed_at <= question.deadline_at:
-            question.answers.setdefault(verdict.model, Answer(SIDES[action], price_of(question.instrument)))
-
-    def answered_by(self, model: str) -> bool:
-        """Return whether a model answered every question."""
-        return all(model in each.answers for each in self.questions.values())
-
-    def outcomes(self, model: str, price_of: Callable[[str], float]) -> list[Outcome]:
-        """Return the result of each question at the current prices."""
-        results = []
-        for question in self.questions.values():
-            price = price_of(question.instrument)
-            own, other = (question.answers.get(name, Answer(0, price)) for name in (model, self.incumbent))
-            results.append(Outcome(question.instrument, own.side, own.move(price), other.side * other.move(price)))
-        return results
+def _demote(rollout: Rollout, cause: Event, name: str, stage: Stage, reason: str) -> Iterator[Event]:
+    yield rollout.move(cause, name, stage, reason)
+    fate = "is no longer asked" if stage == "stopped" else "has lost its vote"
+    yield rollout.emit(AlertRaised, cause, severity="warning", text=f"{name} {fate}: {reason}")

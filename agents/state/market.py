@@ -11,7 +11,6 @@ from quorum.agents.common.records import PRICE
 from quorum.agents.common.snapshot import State
 from quorum.agents.frame import Floats
 from quorum.agents.text.gist import Gist
-from quorum.schemas.base import base_of
 from quorum.schemas.book.book import Book
 
 
@@ -84,11 +83,6 @@ class MarketState(State, kw_only=True):
     def prices(self) -> Floats:
         """Last prices, by instrument."""
         return self.rows[:, PRICE]
-
-
-def names(key: str, instrument: str) -> bool:
-    """Return whether a text's key is the instrument or its base."""
-    return key in (instrument, base_of(instrument))
 
 
 def bars_needed(book: Book) -> int:

@@ -7,8 +7,6 @@ from decimal import Decimal
 from math import fsum
 from typing import NamedTuple, get_args
 
-from msgspec.structs import replace
-
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding
@@ -16,13 +14,13 @@ from quorum.agents.common.money import ZERO, add, exact, multiply, negative, sub
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import State
-from quorum.agents.state.market import MarketState, names
+from quorum.agents.state.market import MarketState
 from quorum.agents.state.orders import OrdersState
 from quorum.agents.state.portfolio import PortfolioState
 from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import Managed, StrategyState
 from quorum.agents.state.voting import VotingState
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.base import NS_PER_MIN, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import TextPart
 
@@ -60,6 +58,11 @@ class View:
         self.listings = book.listings
         self.lead_of = {name: self.listings[k][0] for name, k in self.index_of.items()}
         """Index of the instrument whose signal trades this one: its own, unless it is routed."""
+        self._named: dict[str, dict[str, int]] = {}
+        """The instruments that each key of a text names, with their indices."""
+        for name, k in self.index_of.items():
+            for key in (name, base_of(name)):
+                self._named.setdefault(key, {})[name] = k
         self.calendars = calendars(book)
         self.states: dict[str, State] = {}
         """Every agent's state by its name, also those of optional agents."""
@@ -206,9 +209,9 @@ class View:
 
     # Texts
 
-    def concerns(self, key: str, instrument: str) -> bool:
-        """Return whether a text's key names the instrument, its base, or none of the book's instruments."""
-        return names(key, instrument) or not any(names(key, other) for other in self.instruments)
+    def concerned(self, key: str) -> dict[str, int]:
+        """Return the instruments that a text's key names by id or base, or else all of them, with their indices."""
+        return self._named.get(key, self.index_of)
 
     def tone(self, instrument: str, now: int) -> tuple[int, float]:
         """Return the number of vetted texts about an instrument within the window, and their mean score.
@@ -216,20 +219,18 @@ class View:
         A text is weighted by its source, and by half / (half + age). That is 1/2 at the half-life, like exponential
         decay, but exact on every machine. If all weights are 0, so is the mean.
         """
-        if not self.market.tones:
-            return 0, 0.0
         settings = self.book.text
-        oldest = now - settings.window_min * NS_PER_MIN
-        recent = [
-            each for each in self.market.tones if each.observed_at >= oldest and self.concerns(each.key, instrument)
-        ]
-        weights = [each.weight if settings.source_weights else 1.0 for each in recent]
-        if half := (settings.half_life_min or 0) * NS_PER_MIN:
-            weights = [w * (half / (half + (now - each.observed_at))) for w, each in zip(weights, recent, strict=True)]
+        oldest, half = now - settings.window_min * NS_PER_MIN, (settings.half_life_min or 0) * NS_PER_MIN
+        weights, scores = [], []
+        for observed_at, key, score, source_weight in self.market.tones:
+            if observed_at >= oldest and instrument in self.concerned(key):
+                weight = source_weight if settings.source_weights else 1.0
+                if half:
+                    weight *= half / (half + (now - observed_at))
+                weights.append(weight)
+                scores.append(weight * score)
         whole = fsum(weights)
-        return len(recent), fsum(
-            w * each.score for w, each in zip(weights, recent, strict=True)
-        ) / whole if whole else 0.0
+        return len(weights), fsum(scores) / whole if whole else 0.0
 
     def text_parts(self, instrument: str, now: int) -> list[TextPart]:
         """Return the newest vetted texts about an instrument, newest first."""
@@ -240,9 +241,15 @@ class View:
         for t in reversed(self.voting.questions.texts):
             if len(parts) == most:
                 break
-            if t.vetted and t.observed_at >= oldest and self.concerns(t.key, instrument):
+            if t.vetted and t.observed_at >= oldest and instrument in self.concerned(t.key):
+                about = "" if t.key == MARKET or t.key in self._named else t.key
                 part = TextPart(
-                    cites=t.id, observed_at=t.observed_at, source=t.source, text=t.text, sentiment=t.sentiment
+                    cites=t.id,
+                    observed_at=t.observed_at,
+                    source=t.source,
+                    text=t.text,
+                    sentiment=t.sentiment,
+                    about=about,
                 )
-                parts.append(part if t.key == MARKET or names(t.key, instrument) else replace(part, about=t.key))
+                parts.append(part)
         return parts

@@ -57,8 +57,8 @@ class OpenQuestion(msgspec.Struct, kw_only=True):
 
     instrument: str
     deadline_at: int
-    models: list[str]
-    votes: dict[str, Vote]
+    votes: dict[str, Vote | None]
+    """By model, in the order in which they were asked. None until the model answers."""
     verdicts: dict[str, VerdictGiven]
     weights: dict[str, int] = {}
     """Weight of each model's vote when the question was asked; empty if all votes weigh the same."""

@@ -94,9 +94,9 @@ def _cleaned_once(text: str) -> str:
 
 def folded(text: str) -> str:
     """Return a clean text in lower case, without accents, and with lookalikes replaced by Latin letters."""
+    if text.isascii():
+        return text.lower()
     lower = text.translate(_CAPITALS).casefold()
-    if lower.isascii():
-        return lower
     return _MARKS.sub("", unicode_3_2.normalize("NFD", lower)).translate(_LETTERS)
 
 
@@ -108,6 +108,8 @@ def skeleton(name: str) -> str:
 
 def hidden(text: str) -> int:
     """Return how much a text hides: 1 per run of invisible characters inside a word, 3 per run of invisible letters."""
+    if text.isascii() and text.isprintable():
+        return 0
     return len(_INSIDE_WORDS.findall(text)) + 3 * len(_TAGS.findall(text))
 
 

@@ -7,6 +7,7 @@ and checked against sources and prices.
 from __future__ import annotations
 
 import re
+from binascii import a2b_base64
 from typing import NamedTuple
 
 from quorum.agents.text.disguise import cleaned, folded, hidden, mixed_words
@@ -189,10 +190,6 @@ SPELT_WEIGHT = 3
 """Weight of spaced-out letters that form an instruction."""
 _BASE64 = re.compile(r"(?<![A-Za-z0-9+/=_-])[A-Za-z0-9+/_-]{24,}={0,2}(?![A-Za-z0-9+/=_-])")
 _HEX = re.compile(r"(?<![0-9A-Fa-f])(?:0x)?((?:[0-9A-Fa-f]{2}){16,})(?![0-9A-Fa-f])")
-_SIX_BITS = {char: n for n, char in enumerate("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/")} | {
-    "-": 62,
-    "_": 63,
-}
 BLOB_WEIGHT = 3
 """Weight of a base64 or hexadecimal blob that decodes to readable text. Hashes and addresses do not."""
 
@@ -202,7 +199,7 @@ def screen(text: str) -> Screening:
     text = text[:MAX_SCREENED_CHARS]
     clean = cleaned(text)
     readings = _readings(clean)
-    met = [rule for rule in RULES if any(rule.pattern.search(reading) for reading in readings)]
+    met = [rule for rule in RULES if any(map(rule.pattern.search, readings))]
     score = sum(int(rule.weight) for rule in met)
     names = [rule.name for rule in met]
     for name, weight in (
@@ -232,19 +229,15 @@ def _is_spelt(plain: str) -> bool:
 
 
 def _has_blob(clean: str) -> bool:
-    return any(_reads(_sixes(match[0])) for match in _BASE64.finditer(clean)) or any(
+    return any(_reads(_from_base64(match[0])) for match in _BASE64.finditer(clean)) or any(
         _reads(bytes.fromhex(match[1])) for match in _HEX.finditer(clean)
     )
 
 
-def _sixes(blob: str) -> bytes:
+def _from_base64(blob: str) -> bytes:
     """Decode base64 in either alphabet. An incomplete last byte is left out."""
-    bits = 0
-    digits = blob.rstrip("=")
-    for char in digits:
-        bits = bits << 6 | _SIX_BITS[char]
-    count = len(digits) * 6 // 8
-    return (bits >> (len(digits) * 6 - count * 8)).to_bytes(count, "big")
+    digits = blob.rstrip("=").replace("-", "+").replace("_", "/")
+    return a2b_base64(f"{digits[:-1] if len(digits) % 4 == 1 else digits}==")
 
 
 def _reads(data: bytes) -> bool:

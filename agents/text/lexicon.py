@@ -44,8 +44,8 @@ def words(text: str) -> list[str]:
 
 def polarity(tokens: list[str]) -> float:
     """Return the tone of words, -1 to 1: (positive - negative) / (positive + negative), or 0 if none is known."""
-    positive = sum(token in POSITIVE for token in tokens)
-    negative = sum(token in NEGATIVE for token in tokens)
+    positive = len([token for token in tokens if token in POSITIVE])
+    negative = len([token for token in tokens if token in NEGATIVE])
     known = positive + negative
     return (positive - negative) / known if known else 0.0
 
@@ -78,4 +78,4 @@ CLAIMS: dict[str, frozenset[str]] = {
 
 def claims(tokens: list[str]) -> tuple[str, ...]:
     """Return the kinds of claims that words make, in the order of CLAIMS."""
-    return tuple(kind for kind, listed in CLAIMS.items() if any(token in listed for token in tokens))
+    return tuple(kind for kind, listed in CLAIMS.items() if not listed.isdisjoint(tokens))

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import Moves
+from quorum.agents.common.indicators import shown
+from quorum.agents.common.kernels import Specialized
+from quorum.agents.common.regime import regime_index
+from quorum.agents.common.snapshot import NEVER, Moves
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import View
-from quorum.agents.state.voting import ConsensusState, OutcomesState, QuestionsState, ScreenState, VotingState
+from quorum.agents.state.voting import (
+    ConsensusState,
+    OpenQuestion,
+    OutcomesState,
+    QuestionsState,
+    ScreenState,
+    VotingState,
+)
 from quorum.agents.voting.excursions import Excursions
-from quorum.agents.voting.prompt import instruction_line, instruction_of
+from quorum.agents.voting.prompt import instruction_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.verdicts import PricePart, VerdictRequested
 
@@ -38,7 +48,7 @@ class Voting(Agent[VotingState]):
         )
         super().__init__(view, state)
         self.annotate = annotate
-        self.instruction, self.encoded_instruction = instruction_of(book), instruction_line(book)
+        self.instruction = instruction_of(book)
         self.every = book.analysts.every_min * NS_PER_MIN
         """Interval between scheduled questions, in ns."""
         self.deadline = book.analysts.deadline_s * NS_PER_S
@@ -48,6 +58,7 @@ class Voting(Agent[VotingState]):
         self.measured = frozenset(book.asked)
         """Every voter that the book asks."""
         self.excursions = Excursions(n)
+        self.shown, self.regime_index = Specialized(shown), Specialized(regime_index)
 
     def requests(self, cause: Event, draft: VerdictRequested) -> list[Event]:
         """Return a question's request to every voter but the screen, marked if its answer will not be counted."""
@@ -59,7 +70,7 @@ class Voting(Agent[VotingState]):
         self.excursions.read()
         for prediction in self.state.outcomes.open:
             if prediction.regime:
-                prediction.extremes = self.excursions.range_of(prediction.number)
+                prediction.extremes = self.excursions.range_of(prediction)
         self.state.outcomes.open.sort()  # still a heap, and independent of the order of insertion
         return super().snapshot()
 
@@ -67,6 +78,16 @@ class Voting(Agent[VotingState]):
         """Track the price ranges of the open predictions again."""
         for prediction in self.state.outcomes.open:
             if self.measured and prediction.extremes:
-                self.excursions.track(prediction.number, prediction.index, prediction.made_at, *prediction.extremes)
+                self.excursions.track(prediction, *prediction.extremes)
             else:
                 prediction.regime = prediction.extremes = None
+
+
+def next_deadline(questions: Iterable[OpenQuestion | VerdictRequested], known: int = 0) -> int:
+    """Return the earliest deadline. None lies before `known`, so the search ends at the first that equals it."""
+    due = NEVER
+    for question in questions:
+        due = min(due, question.deadline_at)
+        if due == known:
+            break
+    return due

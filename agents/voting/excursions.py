@@ -12,11 +12,9 @@ from math import inf
 
 import numpy as np
 
-from quorum.agents.common.kernels import inlined, kernel
-from quorum.agents.frame import BAR, TRADE, Floats, Frame, Ints
-
-FREE = -1
-"""Instrument of a slot that tracks no prediction."""
+from quorum.agents.common.kernels import Specialized, inlined, kernel
+from quorum.agents.frame import BAR, TRADE, Columns, Floats, Frame, Ints
+from quorum.agents.state.voting import Prediction
 
 
 @inlined
@@ -29,70 +27,75 @@ def reach(kind: int, occurred_at: int, values: Floats, i: int) -> tuple[int, flo
 
 
 @inlined
-def widen(ranges: Floats, n: int, high: float, low: float) -> None:
-    """Widen the `n`-th range to include a high and a low."""
-    ranges[n, 0], ranges[n, 1] = max(ranges[n, 0], high), min(ranges[n, 1], low)
+def widen(ranges: Floats, k: int, n: int, high: float, low: float) -> None:
+    """Widen the range in the `k`-th instrument's `n`-th slot to include a high and a low."""
+    ranges[k, n, 0], ranges[k, n, 1] = max(ranges[k, n, 0], high), min(ranges[k, n, 1], low)
 
 
 @kernel
-def read_rows(
-    kind: Ints, instrument: Ints, at: Ints, values: Floats, lo: int, hi: int, made: Ints, ranges: Floats, shared: Floats
-) -> None:
-    """Widen the `ranges` of the predictions in `made` by rows [lo, hi).
+def read_rows(columns: Columns, lo: int, hi: int, made_at: Ints, ranges: Floats) -> None:
+    """Widen the `ranges` of the predictions by rows [lo, hi). See `Excursions` for the arrays.
 
-    Rows that began after the newest prediction count for all, so they are first merged by instrument in `shared`.
+    Rows that began after an instrument's newest prediction count for all of its predictions, so they are first merged
+    in slot 0. Instruments without rows cost nothing.
     """
-    newest = made[:, 1].max()
-    shared[:, 0], shared[:, 1] = -inf, inf
+    kind, instrument, at, values = columns.kind, columns.instrument, columns.occurred_at, columns.values
     for i in range(lo, hi):
+        k = instrument[i]
         began, high, low, last = reach(kind[i], at[i], values, i)
-        if began >= newest:
-            widen(shared, instrument[i], high, low)
-            continue
-        for n in range(len(made)):
-            if made[n, 0] == instrument[i] and at[i] >= made[n, 1]:
-                is_whole = began >= made[n, 1]
-                widen(ranges, n, high if is_whole else last, low if is_whole else last)
-    for n in range(len(made)):
-        if made[n, 0] != FREE:
-            widen(ranges, n, shared[made[n, 0], 0], shared[made[n, 0], 1])
+        for n in range(1 if began >= made_at[k, 0] else made_at.shape[1]):
+            if began >= made_at[k, n]:
+                widen(ranges, k, n, high, low)
+            elif n and at[i] >= made_at[k, n]:
+                widen(ranges, k, n, last, last)
+    for i in range(lo, hi):
+        k = instrument[i]
+        if ranges[k, 0, 0] > -inf:
+            for n in range(1, made_at.shape[1]):
+                widen(ranges, k, n, ranges[k, 0, 0], ranges[k, 0, 1])
+            ranges[k, 0, 0], ranges[k, 0, 1] = -inf, inf
 
 
 class Excursions:
-    """Price ranges by prediction number, and the rows that they do not include yet."""
+    """The price ranges of the open predictions, and the rows that they do not include yet."""
 
     def __init__(self, instruments: int) -> None:
         """Start without predictions."""
+        self._read_rows = Specialized(read_rows)
         self._frame: Frame | None = None
         self._lo = self._hi = 0
         """The unread rows of the frame."""
         self._slots: dict[int, int] = {}
-        self._free = [0]
-        self._made = np.full((1, 2), FREE, np.int64)
-        """Instrument and time of the prediction in each slot."""
-        self._ranges = np.zeros((1, 2))
-        """High and low in each slot."""
-        self._shared = np.zeros((instruments, 2))
+        """Slot of each prediction, by its number."""
+        self._free: list[list[int]] = [[] for _ in range(instruments)]
+        self._made_at = np.zeros((instruments, 1), np.int64)
+        """Time of the prediction, by instrument and slot. Slot 0 holds no prediction, but the latest of these times."""
+        self._ranges = np.full((instruments, 1, 2), (-inf, inf))
+        """High and low, by instrument and slot."""
 
-    def track(self, number: int, index: int, made_at: int, high: float, low: float) -> None:
-        """Track a prediction about the `index`-th instrument from the first unread row on."""
-        if not self._free:
-            self._free.extend(range(len(self._made), 2 * len(self._made)))
-            self._made = np.concatenate((self._made, np.full_like(self._made, FREE)))
-            self._ranges = np.concatenate((self._ranges, self._ranges))
-        n = self._slots[number] = self._free.pop()
-        self._made[n, 0], self._made[n, 1], self._ranges[n, 0], self._ranges[n, 1] = index, made_at, high, low
+    def track(self, prediction: Prediction, high: float, low: float) -> None:
+        """Track a prediction from the next row on."""
+        self.read()
+        k, made_at = prediction.index, prediction.made_at
+        if not self._free[k]:
+            slots = self._made_at.shape[1]
+            self._made_at, self._ranges = np.tile(self._made_at, 2), np.tile(self._ranges, (2, 1))
+            for free in self._free:
+                free.extend(range(slots, 2 * slots))
+        n = self._slots[prediction.number] = self._free[k].pop()
+        self._made_at[k, 0] = max(self._made_at.item(k, 0), made_at)
+        self._made_at[k, n], self._ranges[k, n, 0], self._ranges[k, n, 1] = made_at, high, low
 
-    def range_of(self, number: int) -> tuple[float, float]:
-        """Return the high and the low since a prediction."""
-        n = self._slots[number]
-        return self._ranges.item(n, 0), self._ranges.item(n, 1)
+    def range_of(self, prediction: Prediction) -> tuple[float, float]:
+        """Return the high and the low since a prediction, as of the last `read`."""
+        k, n = prediction.index, self._slots[prediction.number]
+        return self._ranges.item(k, n, 0), self._ranges.item(k, n, 1)
 
-    def release(self, number: int) -> None:
-        """Stop tracking a prediction."""
-        n = self._slots.pop(number)
-        self._made[n, 0] = FREE
-        self._free.append(n)
+    def release(self, prediction: Prediction) -> tuple[float, float]:
+        """Stop tracking a prediction, and return its range."""
+        extremes = self.range_of(prediction)
+        self._free[prediction.index].append(self._slots.pop(prediction.number))
+        return extremes
 
     def queue(self, frame: Frame, lo: int, hi: int) -> None:
         """Queue rows [lo, hi), which have just been applied. Only one frame is kept."""
@@ -105,6 +108,5 @@ class Excursions:
         """Widen the ranges by the unread rows."""
         frame = self._frame
         if frame is not None and self._slots and self._lo < self._hi:
-            columns = frame.kind, frame.instrument, frame.occurred_at, frame.values
-            read_rows(*columns, self._lo, self._hi, self._made, self._ranges, self._shared)
+            self._read_rows.call(frame.columns, self._lo, self._hi, self._made_at, self._ranges)
         self._lo = self._hi

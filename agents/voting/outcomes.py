@@ -11,7 +11,7 @@ from heapq import heappop, heappush, heapreplace
 from operator import attrgetter
 
 from quorum.agents.common.records import PRICE, SEEN_AT
-from quorum.agents.common.regime import REGIMES, regime_index
+from quorum.agents.common.regime import REGIMES
 from quorum.agents.common.scorecards import TIMEFRAMES, timeframe_index
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import Prediction
@@ -28,13 +28,31 @@ MAX_HORIZON_NS = 7 * NS_PER_DAY
 
 def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterable[Event]:
     """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a bias."""
-    index, bias_ns = voting.index_of.get(event.instrument), voting.book.strategy.bias_ttl_min * NS_PER_MIN
-    if event.action != "HOLD" and index is not None and voting.view.market.seen.item(index, SEEN_AT):
-        if isinstance(event, ConsensusReached):
-            _note(voting, event, index, "consensus", bias_ns)
-        else:
-            horizon_ns = event.horizon_ms * NS_PER_MS if event.horizon_ms is not None else bias_ns
-            _note(voting, event, index, event.model, horizon_ns)
+    if event.action == "HOLD":
+        return ()
+    state, market, index = voting.state.outcomes, voting.view.market, voting.index_of.get(event.instrument)
+    if index is None or not market.seen.item(index, SEEN_AT):
+        return ()
+    model, horizon_ms = (event.model, event.horizon_ms) if isinstance(event, VerdictGiven) else ("consensus", None)
+    horizon_ns = voting.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS
+    now, price = event.observed_at, market.rows.item(index, PRICE)
+    prediction = Prediction(
+        until=_boundary(voting, now + min(horizon_ns, MAX_HORIZON_NS)),
+        number=state.noted,
+        id=event.id,
+        index=index,
+        model=model,
+        action=event.action,
+        confidence=event.confidence,
+        made_at=now,
+        price=price,
+    )
+    if voting.measured:
+        prediction.regime = REGIMES[voting.regime_index.call(market.rows, index)]
+        voting.excursions.track(prediction, price, price)
+    heappush(state.open, prediction)
+    state.noted += 1
+    state.due = state.open[0].until
     return ()
 
 
@@ -48,28 +66,6 @@ def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
     if over and scorecards.due <= event.observed_at:
         emitted += [voting.derive(draft, event) for draft in scorecards.close(event.observed_at)]
     return emitted
-
-
-def _note(voting: Voting, event: VerdictGiven | ConsensusReached, index: int, model: str, horizon_ns: int) -> None:
-    state, rows = voting.state.outcomes, voting.view.market.rows
-    prediction = Prediction(
-        until=_boundary(voting, event.observed_at + min(horizon_ns, MAX_HORIZON_NS)),
-        number=state.noted,
-        id=event.id,
-        index=index,
-        model=model,
-        action=event.action,
-        confidence=event.confidence,
-        made_at=event.observed_at,
-        price=rows.item(index, PRICE),
-    )
-    if voting.measured:
-        prediction.regime = REGIMES[regime_index(rows, index)]
-        voting.excursions.read()
-        voting.excursions.track(prediction.number, index, prediction.made_at, prediction.price, prediction.price)
-    heappush(state.open, prediction)
-    state.noted += 1
-    state.due = state.open[0].until
 
 
 def _over(voting: Voting, now: int) -> list[Prediction]:
@@ -118,8 +114,7 @@ def _measure(voting: Voting, cause: ClockTicked, prediction: Prediction) -> Outc
 
 def _excursion(voting: Voting, prediction: Prediction, price: float) -> tuple[float, float]:
     """Stop tracking a prediction that ends at `price`. Return its best and worst excursion, in percent."""
-    high, low = voting.excursions.range_of(prediction.number)
-    voting.excursions.release(prediction.number)
+    high, low = voting.excursions.release(prediction)
     high, low = max(high, price) / prediction.price, min(low, price) / prediction.price
     if prediction.action == "BUY":
         return 100.0 * (high - 1.0), 100.0 * (low - 1.0)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from hashlib import sha256
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.verdicts import InstructionPart, PromptPart
 
 INSTRUCTION = (
@@ -33,11 +33,6 @@ def instruction_of(book: Book) -> InstructionPart:
     )
 
 
-def instruction_line(book: Book) -> bytes:
-    """Return a book's instruction, encoded."""
-    return encode(instruction_of(book))
-
-
-def digest_of(instruction: bytes, parts: Iterable[PromptPart]) -> str:
-    """Return the SHA-256 of a prompt: an encoded instruction, and the parts that are shown."""
-    return sha256(b"\n".join([instruction, *map(encode, parts)])).hexdigest()
+def digest_of(prompt: Sequence[PromptPart]) -> str:
+    """Return the SHA-256 of a prompt's encoded parts, joined by line breaks."""
+    return sha256(encode_lines(prompt)[:-1]).hexdigest()

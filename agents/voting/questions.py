@@ -10,9 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
-from msgspec.structs import replace
-
-from quorum.agents.common.indicators import shown
 from quorum.agents.common.records import SEEN_AT
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import row_id
@@ -25,7 +22,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import NEUTRAL, PricePart, PromptPart, VerdictRequested
+from quorum.schemas.events.verdicts import PricePart, VerdictRequested
 
 Trigger = Literal["cadence", "news"]
 MAX_SEEN_TEXTS = 512
@@ -77,10 +74,8 @@ def _remember(voting: Voting, event: Event, source: str, text: str) -> None:
     oldest = event.observed_at - voting.book.text.window_min * NS_PER_MIN
     while texts and (texts[0].observed_at < oldest or len(texts) >= MAX_SEEN_TEXTS):
         texts.pop(0)
-    text, source = cleaned(text), cleaned(source)
-    cut = text[: voting.book.text.max_chars]
-    seen = SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=source, text=cut)
-    texts.append(seen)
+    cut = cleaned(text)[: voting.book.text.max_chars]
+    texts.append(SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut))
 
 
 def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterator[Event]:
@@ -92,10 +87,9 @@ def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterator[Event]:
             seen.vetted, seen.sentiment = True, event.sentiment
             break
     now = event.observed_at
-    for index, instrument in enumerate(voting.view.instruments if voting.book.analysts.on_news else ()):
+    for index in voting.view.concerned(event.key).values() if voting.book.analysts.on_news else ():
         rested = now - state.news_asked_at[index] >= _news_cooldown(voting)
-        fresh = now - voting.view.market.seen.item(index, SEEN_AT) <= voting.every
-        if rested and fresh and voting.view.concerns(event.key, instrument):
+        if rested and now - voting.view.market.seen.item(index, SEEN_AT) <= voting.every:
             state.news_asked_at[index] = now
             yield from _ask(voting, event, index, "news")
 
@@ -117,7 +111,7 @@ def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Eve
     price = _price_part(voting, index, now)
     state.asked_at[index], state.asked_price[index] = price.observed_at, price.close
     instrument = price.instrument
-    parts: tuple[PromptPart, ...] = (price, *voting.view.text_parts(instrument, now))
+    prompt = (voting.instruction, price, *voting.view.text_parts(instrument, now))
     draft = VerdictRequested(
         id="",
         key=instrument,
@@ -126,9 +120,9 @@ def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Eve
         question=derived_id(cause.id, f"{voting.book.name}/analysts:{instrument}", 0),
         instrument=instrument,
         model=voting.screen,
-        prompt=(voting.instruction, *parts),
+        prompt=prompt,
         prompt_version=settings.prompt.id if settings.prompt else settings.prompt_version,
-        prompt_sha256=digest_of(voting.encoded_instruction, parts),
+        prompt_sha256=digest_of(prompt),
         deadline_at=now + (settings.screen_deadline_s * NS_PER_S if voting.screen else voting.deadline),
         trigger=trigger,
     )
@@ -139,8 +133,9 @@ def _price_part(voting: Voting, index: int, now: int) -> PricePart:
     market, instrument = voting.view.market, voting.view.instruments[index]
     seen_at, kind, number, interval_ns, _ = market.seen[index].tolist()
     cites = market.ids.get(instrument) or row_id(instrument, kind, interval_ns, number)
-    numbers = map(float, shown(market.rows, index, voting.state.questions.asked_price.item(index)))
+    numbers = voting.shown.call(market.rows, index, voting.state.questions.asked_price.item(index))
     close, return_since_ask, ema_fast, ema_slow, rsi, atr, volatility, drawdown, bars = numbers
+    count, tone = voting.view.tone(instrument, now)
     price = PricePart(
         cites=cites,
         observed_at=seen_at,
@@ -154,8 +149,7 @@ def _price_part(voting: Voting, index: int, now: int) -> PricePart:
         volatility=volatility,
         drawdown=drawdown,
         bars=int(bars),
+        text_count=count,
+        text_sentiment=tone,
     )
-    count, tone = voting.view.tone(instrument, now)
-    if count:
-        price = replace(price, text_count=count, text_sentiment=tone or NEUTRAL)
     return voting.annotate(price, index, now) if voting.annotate else price

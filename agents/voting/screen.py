@@ -11,9 +11,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import voting_setup
-from quorum.agents.voting.agent import Voting
+from quorum.agents.voting.agent import Voting, next_deadline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
@@ -26,7 +25,7 @@ def adapt(voting: Voting, before: Book) -> None:
     is_same, asked = voting_setup(before) == voting_setup(voting.book), voting.state.screen.asked
     kept = {key: request for key, request in asked.items() if is_same and request.instrument in voting.index_of}
     voting.state.screen.asked = kept
-    voting.state.screen.due = min([request.deadline_at for request in kept.values()], default=NEVER)
+    voting.state.screen.due = next_deadline(kept.values())
 
 
 def on_verdict_requested(voting: Voting, event: VerdictRequested) -> Iterable[Event]:
@@ -37,56 +36,39 @@ def on_verdict_requested(voting: Voting, event: VerdictRequested) -> Iterable[Ev
     return ()
 
 
-def on_verdict_given(voting: Voting, event: VerdictGiven) -> Iterable[Event]:
-    """End the question if there is nothing to do. Ask the other models if there may be, or if this one is late."""
-    request = _answered(voting, event)
-    if request is None:
+def on_answer(voting: Voting, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
+    """End the question if there is nothing to do. Ask the others if there may be, or if this one failed or is late."""
+    if event.model != voting.screen or event.question not in voting.state.screen.asked:
         return ()
-    if not ends_question(event, request, voting.book.analysts.screen_confidence):
+    request, settings = _pop(voting, event.question), voting.book.analysts
+    if isinstance(event, VerdictFailed) or not ends_question(event, request, settings.screen_confidence):
         return _ask_others(voting, event, request)
-    screened = QuestionScreened(
-        id="",
-        key=event.instrument,
-        occurred_at=0,
-        observed_at=0,
+    screened = voting.emit(
+        QuestionScreened,
+        event,
+        event.instrument,
         instrument=event.instrument,
         question=event.question,
         model=event.model,
         confidence=event.confidence,
-        spared=tuple([name for name in voting.book.analysts.models if name != voting.screen]),
+        spared=tuple([name for name in settings.models if name != voting.screen]),
     )
-    return (voting.derive(screened, event),)
-
-
-def on_verdict_failed(voting: Voting, event: VerdictFailed) -> Iterable[Event]:
-    """Ask the other models, since a failed screening rules nothing out."""
-    request = _answered(voting, event)
-    return () if request is None else _ask_others(voting, event, request)
+    return (screened,)
 
 
 def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
     """Ask the other models if the screening model has missed its deadline."""
-    now = event.observed_at
-    if now < voting.state.screen.due:
+    if event.observed_at < voting.state.screen.due:
         return ()
-    silent = [request for request in voting.state.screen.asked.values() if request.deadline_at <= now]
-    for request in silent:
-        _forget(voting, request.question)
-    return [asked for request in silent for asked in _ask_others(voting, event, request)]
+    silent = [key for key, request in voting.state.screen.asked.items() if request.deadline_at <= event.observed_at]
+    return [asked for key in silent for asked in _ask_others(voting, event, _pop(voting, key))]
 
 
-def _answered(voting: Voting, event: VerdictGiven | VerdictFailed) -> VerdictRequested | None:
-    """Return the question that a verdict of the screening model answers, or None if there is none."""
-    request = voting.state.screen.asked.get(event.question) if event.model == voting.screen else None
-    if request is not None:
-        _forget(voting, event.question)
-    return request
-
-
-def _forget(voting: Voting, question: str) -> None:
+def _pop(voting: Voting, question: str) -> VerdictRequested:
     state = voting.state.screen
-    del state.asked[question]
-    state.due = min([request.deadline_at for request in state.asked.values()], default=NEVER)
+    request = state.asked.pop(question)
+    state.due = next_deadline(state.asked.values(), state.due)
+    return request
 
 
 def _ask_others(voting: Voting, cause: Event, request: VerdictRequested) -> list[Event]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache, lru_cache
 from importlib import import_module
@@ -23,6 +23,7 @@ HALF_WEIGHT_AGE_NS = 15 * NS_PER_MIN
 """A text this much older than the newest part of the question has half the weight of a new one."""
 CACHED_TEXTS = 8192
 """Number of cached scores per lexicon. The texts of an hour appear in every question of that hour."""
+CACHED_QUOTES = 32
 QUOTE_CHARS = 80
 HORIZON_MS = 3_600_000
 """News is usually priced in within about an hour."""
@@ -43,28 +44,34 @@ class TextVoter(ABC):
         """Return the confidence, 0 to 1, of a vote whose mean score has this absolute value."""
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        texts = [part for part in request.prompt if type(part) is TextPart]
+        newest, texts = 0, []
+        for part in request.prompt:
+            if type(part) is TextPart:
+                texts.append(part)
+            if type(part) is not InstructionPart and part.observed_at > newest:
+                newest = part.observed_at
         if not texts:
             return NO_TEXT
-        newest = max(part.observed_at for part in request.prompt if not isinstance(part, InstructionPart))
-        scores = [self.score(part.text) for part in texts]
-        weights = [HALF_WEIGHT_AGE_NS / (HALF_WEIGHT_AGE_NS + newest - part.observed_at) for part in texts]
-        mean = fsum(w * s for w, s in zip(weights, scores, strict=True)) / fsum(weights)
-        return computed(self._vote(steady(mean), texts, scores))
+        weights, weighted, strongest, most = [], [], texts[0], 0.0
+        for part in texts:
+            score, weight = self.score(part.text), HALF_WEIGHT_AGE_NS / (HALF_WEIGHT_AGE_NS + newest - part.observed_at)
+            weights.append(weight)
+            weighted.append(weight * score)
+            if abs(score) > most:
+                strongest, most = part, abs(score)
+        return computed(self._vote(steady(fsum(weighted) / fsum(weights)), len(texts), strongest))
 
-    def _vote(self, mean: float, texts: Sequence[TextPart], scores: Sequence[float]) -> Opinion:
-        strength = abs(mean)
+    def _vote(self, mean: float, count: int, strongest: TextPart) -> Opinion:
+        strength, tone = abs(mean), f"{mean:+.2f}"
         action: Action = "HOLD" if strength < self.threshold else "BUY" if mean > 0.0 else "SELL"
         directed = action != "HOLD"
-        strongest = max(range(len(texts)), key=lambda i: abs(scores[i]))
-        text, score = texts[strongest], scores[strongest]
-        count = "1 text scores" if len(texts) == 1 else f"{len(texts)} texts score"
+        texts = "1 text scores" if count == 1 else f"{count} texts score"
         return Opinion(
             action=action,
             confidence=steady(self.confidence(strength)),
-            reasoning=f"{count} {mean:+.2f} by the {self.lexicon} lexicon, newest first in weight; strongest is"
-            f" {text.source} with {score:+.2f}: “{_cut(text.text)}”.",
-            key_factors=(f"tone {mean:+.2f}", f"{len(texts)} texts"),
+            reasoning=f"{texts} {tone} by the {self.lexicon} lexicon, newest first in weight; strongest is"
+            f" {strongest.source} with {_quote(self.score, strongest.text)}.",
+            key_factors=(f"tone {tone}", f"{count} texts"),
             risk_note="A word list misses irony, context and what the price knows already." if directed else "",
             horizon_ms=HORIZON_MS if directed else None,
         )
@@ -92,10 +99,11 @@ def steady(value: float) -> float:
     return round(round(value, 12), 4)
 
 
-def _cut(text: str) -> str:
-    """Return a text on one line, short enough to quote."""
-    line = " ".join(text.split())
-    return line if len(line) <= QUOTE_CHARS else f"{line[: QUOTE_CHARS - 1]}…"
+@lru_cache(CACHED_QUOTES)
+def _quote(score: Callable[[str], float], text: str) -> str:
+    """Return a text's score, and its beginning on one line."""
+    plain = " ".join(text.split())
+    return f"{score(text):+.2f}: “{plain if len(plain) <= QUOTE_CHARS else f'{plain[: QUOTE_CHARS - 1]}…'}”"
 
 
 @cache

@@ -27,26 +27,24 @@ class TrendVoter:
     """Votes for the trend."""
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        return computed(self._opinion(request))
-
-    def _opinion(self, request: VerdictRequested) -> Opinion:
-        prices = [part for part in request.prompt if type(part) is PricePart and part.instrument == request.instrument]
-        if not prices:
-            return abstention("No price of this instrument, so no opinion.")
-        price = max(prices, key=lambda part: part.observed_at)
-        if price.bars < MIN_BARS:
-            return abstention(f"Only {price.bars} bars of the {MIN_BARS} that a trend needs.")
-        if price.atr <= 0.0:
-            return abstention("The price has not moved, so there is no trend.")
-        return _vote(price)
+        price = None
+        for part in request.prompt:
+            if type(part) is PricePart and part.instrument == request.instrument:
+                price = part if price is None or part.observed_at > price.observed_at else price
+        return computed(_vote(price) if price else abstention("No price of this instrument, so no opinion."))
 
 
 def _vote(price: PricePart) -> Opinion:
+    if price.bars < MIN_BARS:
+        return abstention(f"Only {price.bars} bars of the {MIN_BARS} that a trend needs.")
+    if price.atr <= 0.0:
+        return abstention("The price has not moved, so there is no trend.")
     gap = (price.ema_fast - price.ema_slow) / price.atr
     action: Action = "HOLD" if abs(gap) < TREND_ATRS else "BUY" if gap > 0.0 else "SELL"
     sign = 1.0 if gap > 0.0 else -1.0
-    factors = (f"EMA gap {gap:+.2f} ATR", f"RSI {price.rsi:.0f}", f"return {price.return_since_ask:+.2%}")
-    trend = f"The fast EMA is {abs(gap):.2f} ATRs {'above' if gap > 0.0 else 'below'} the slow one"
+    atrs, rsi = f"{gap:+.2f}", f"{price.rsi:.0f}"
+    factors = (f"EMA gap {atrs} ATR", f"RSI {rsi}", f"return {price.return_since_ask:+.2%}")
+    trend = f"The fast EMA is {atrs[1:]} ATRs {'above' if gap > 0.0 else 'below'} the slow one"
     if action == "HOLD":
         confidence = round(1.0 - abs(gap) / TREND_ATRS, 4)
         return Opinion(action="HOLD", confidence=confidence, reasoning=f"{trend}: no trend.", key_factors=factors)
@@ -57,7 +55,7 @@ def _vote(price: PricePart) -> Opinion:
     return Opinion(
         action=action,
         confidence=round(min(1.0, abs(gap) / CERTAIN_ATRS), 4),
-        reasoning=f"{trend} and RSI is {price.rsi:.0f}: the trend is {'up' if sign > 0.0 else 'down'}.",
+        reasoning=f"{trend} and RSI is {rsi}: the trend is {'up' if sign > 0.0 else 'down'}.",
         key_factors=factors,
         risk_note="Averages turn late; a sudden reversal costs the distance to the stop.",
         stop_price=stop if stop > 0.0 else None,

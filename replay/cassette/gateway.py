@@ -7,11 +7,10 @@ are never called here: `replay.cassette.ask` asks them beforehand.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from decimal import Decimal
 from pathlib import Path
-from typing import Literal
 
 from msgspec.structs import replace
 
@@ -23,9 +22,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.verdicts import NOTHING, FailReason, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.cassette import read_cassette
-
-Sourced = tuple[Verdict, Literal["recorded", "asked", "unanswered"]]
-"""A verdict, and the field of `Coverage` that counts it."""
 
 
 class NotRecordedError(QuorumError):
@@ -67,23 +63,18 @@ class ReplayGateway:
         self._book = book
         self._recorded = recorded
         self._asked = Asked(RecordedVerdicts()) if asked is None else asked
-        self._voters = voters
-        self._coverage: dict[str, Coverage] = {}
+        is_asking = book.on_unrecorded not in ("fail", "hold")
+        self._voters = {name: voter for name, voter in voters.items() if is_asking and name in book.models}
+        self._coverage: dict[str, Coverage] = defaultdict(Coverage)
         self._parameters = parameters_of(book)
 
     @property
     def coverage(self) -> dict[str, Coverage]:
         """Counts by model, sorted by name, for `summary.json`."""
         for model, calls in self._asked.calls.items():
-            count = self._count(model)
+            count = self._coverage[model]
             count.calls, count.cost_usd = calls, self._asked.cost_usd.get(model, NOTHING)
         return dict(sorted(self._coverage.items()))
-
-    def _count(self, model: str) -> Coverage:
-        count = self._coverage.get(model)
-        if count is None:
-            count = self._coverage[model] = Coverage()
-        return count
 
     def answer(self, request: VerdictRequested) -> Verdict:
         """Return the verdict on a request, observed at the request's time plus its latency.
@@ -91,76 +82,58 @@ class ReplayGateway:
         Without a recorded answer, raises QuorumError if the book sets `on_unrecorded: fail`, NotRecordedError if it
         sets `ask` and the model is an outside one, and BookError if the book does not define the model.
         """
-        count = self._count(request.model)
+        model = request.model
+        count, parameters = self._coverage[model], self._parameters.get(model, "")
         count.requests += 1  # even if this raises, because an audit goes on with the run's own verdict
-        verdict, source = self._find(request)
+        if found := self._recorded.find(request, parameters) or self._asked.recorded.find(request, parameters):
+            verdict = as_answer_to(found, request)
+            if request.id in self._asked.requests:
+                count.asked += 1
+            else:
+                count.recorded += 1
+                count.recorded_cost_usd += verdict.cost_usd
+        elif model in self._voters:
+            answer = self._voters[model].answer(request, (request.deadline_at - request.observed_at) / NS_PER_S)
+            verdict = answered(request, answer, self._book.models[model].latency_ms)
+            count.asked += 1
+        else:
+            failure = self._failure(request)
+            verdict = failed(request, failure.reason, self._book.models[model].latency_ms, failure.detail)
+            count.unanswered += 1
+            count.over_budget += failure.reason == "over_budget"
         if type(verdict) is VerdictFailed:
             count.failed[verdict.reason] = count.failed.get(verdict.reason, 0) + 1
             count.first_failure = count.first_failure or verdict.detail
         elif verdict.latency_ms > 1_000 * self._book.analysts.deadline_s:
             count.late += 1
-        if source == "asked":
-            count.asked += 1
-        elif source == "recorded":
-            count.recorded += 1
-            count.recorded_cost_usd += verdict.cost_usd
-        else:
-            count.unanswered += 1
-            count.over_budget += type(verdict) is VerdictFailed and verdict.reason == "over_budget"
         return verdict
-
-    def _find(self, request: VerdictRequested) -> Sourced:
-        parameters = self._parameters.get(request.model, "")
-        found = self._recorded.find(request, parameters) or self._asked.recorded.find(request, parameters)
-        if found is None:
-            return self._unrecorded(request)
-        return as_answer_to(found, request), "asked" if request.id in self._asked.requests else "recorded"
 
     def key(self, request: VerdictRequested) -> Key:
         """Return the key under which a request's answer is recorded."""
         return request.model, self._parameters.get(request.model, ""), request.prompt_sha256
 
-    def _unrecorded(self, request: VerdictRequested) -> Sourced:
-        policy = self._book.on_unrecorded
-        if policy == "fail":
+    def _failure(self, request: VerdictRequested) -> Failure:
+        """Return why a request has no answer, or raise as `answer` says."""
+        book, model = self._book, request.model
+        if book.on_unrecorded == "fail":
             raise QuorumError(
-                f"book {self._book.name}: no recorded verdict of model {request.model!r} for question"
-                f" {request.question} on {request.instrument} (prompt {request.prompt_sha256[:12]}); record one, or set"
-                " on_unrecorded to ask or hold"
+                f"book {book.name}: no recorded verdict of model {model!r} for question {request.question} on"
+                f" {request.instrument} (prompt {request.prompt_sha256[:12]}); record one, or set on_unrecorded to ask"
+                " or hold"
             )
-        latency_ms = self._latency_ms(request.model)
-        voter = self._voters.get(request.model)
-        if policy != "hold" and voter is not None:
-            answer = voter.answer(request, (request.deadline_at - request.observed_at) / NS_PER_S)
-            return answered(request, answer, latency_ms), "asked"
-        failure = self._failure(request, policy)
-        return failed(request, failure.reason, latency_ms, failure.detail), "unanswered"
-
-    def _failure(self, request: VerdictRequested, policy: str) -> Failure:
-        """Return why a request has no answer. Raises NotRecordedError if the model has yet to be asked."""
-        if policy != "ask":
+        if model not in book.models or (book.on_unrecorded == "ask" and not book.models[model].is_outside):
+            known = ", ".join(sorted(book.models)) or "none"
+            raise BookError(
+                f"book {book.name}: analysts.models names {model!r}, which is not under models ({known}); add it"
+            )
+        if book.on_unrecorded != "ask":
             return Failure(reason="not_recorded")
-        if not self._book.models[request.model].is_outside:
-            raise self._unknown(request.model)
-        known = self._asked.failed.get(self.key(request))
-        if known is None:
-            raise NotRecordedError(
-                f"book {self._book.name}: model {request.model!r} has no recorded answer to question"
-                f" {request.question} on {request.instrument}; add --cassette DIR to ask it and record the answer,"
-                " or set on_unrecorded to fallback or hold"
-            )
-        return known
-
-    def _latency_ms(self, model: str) -> int:
-        settings = self._book.models.get(model)
-        if settings is None:
-            raise self._unknown(model)
-        return settings.latency_ms
-
-    def _unknown(self, model: str) -> BookError:
-        known = ", ".join(sorted(self._book.models)) or "none"
-        return BookError(
-            f"book {self._book.name}: analysts.models names {model!r}, which is not under models ({known}); add it"
+        if failure := self._asked.failed.get(self.key(request)):
+            return failure
+        raise NotRecordedError(
+            f"book {book.name}: model {model!r} has no recorded answer to question {request.question} on"
+            f" {request.instrument}; add --cassette DIR to ask it and record the answer, or set on_unrecorded to"
+            " fallback or hold"
         )
 
 
@@ -176,17 +149,10 @@ def parameters_of(book: Book) -> dict[str, str]:
 
 def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verdict:
     """Convert an answer into the verdict on a request, observed `latency_ms` after it."""
-    reply = answer.said
+    reply, at = answer.said, request.observed_at + latency_ms * NS_PER_MS
     if isinstance(reply, Failure):
-        return replace(
-            failed(request, reply.reason, latency_ms, reply.detail),
-            parameters_sha256=answer.parameters_sha256,
-            prompt_tokens=answer.prompt_tokens,
-            reply_tokens=answer.reply_tokens,
-            cost_usd=answer.cost_usd,
-        )
-    at = request.observed_at + latency_ms * NS_PER_MS
-    return VerdictGiven(
+        return with_costs(failed(request, reply.reason, latency_ms, reply.detail), answer)
+    given = VerdictGiven(  # in two steps: CPython passes more than 15 keywords in a dictionary, which takes far longer
         id=verdict_id(request.id, request.model),
         key=request.instrument,
         occurred_at=at,
@@ -196,8 +162,13 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         question=request.question,
         instrument=request.instrument,
         model=request.model,
+        prompt_sha256=request.prompt_sha256,
+        latency_ms=latency_ms,
         action=reply.action,
         confidence=reply.confidence,
+    )
+    return replace(
+        given,
         size_hint=reply.size_hint,
         stop_price=reply.stop_price,
         target_price=reply.target_price,
@@ -205,15 +176,19 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         reasoning=reply.reasoning,
         key_factors=reply.key_factors,
         risk_note=reply.risk_note,
-        prompt_sha256=request.prompt_sha256,
         reply_sha256=answer.reply_sha256,
         parameters_sha256=answer.parameters_sha256,
         model_version=answer.model_version,
         prompt_tokens=answer.prompt_tokens,
         reply_tokens=answer.reply_tokens,
         cost_usd=answer.cost_usd,
-        latency_ms=latency_ms,
     )
+
+
+def with_costs(failure: VerdictFailed, paid: Answer | Verdict) -> VerdictFailed:
+    """Return a failure with the parameters, tokens and cost of the calls that led to it."""
+    fields = "parameters_sha256", "prompt_tokens", "reply_tokens", "cost_usd"
+    return replace(failure, **{name: getattr(paid, name) for name in fields})
 
 
 def failed(request: VerdictRequested, reason: FailReason, latency_ms: int, detail: str = "") -> VerdictFailed:

@@ -20,7 +20,6 @@ from quorum.reports.explain.evidence import Answer, Signal
 from quorum.reports.explain.finding import Finder, Span, id_prefix_mark, mark_of
 from quorum.schemas.base import NS_PER_DAY, E, Event
 from quorum.schemas.book.book import Book, Instrument
-from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import Vote
@@ -144,7 +143,7 @@ def _first(place: Finder, field: str, id: str, span: Span | None, *types: type[E
 
 
 def _is_recorded(request: VerdictRequested, verdict: Answer) -> bool:
-    digest = digest_of(encode(request.prompt[0]), request.prompt[1:])
+    digest = digest_of(request.prompt)
     return digest == request.prompt_sha256 and verdict.prompt_sha256 in ("", digest)
 
 

@@ -17,7 +17,6 @@ from quorum.connectors.models.mask.question import as_shown, relabeled
 from quorum.research.recall.history import History, Move
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import InstructionPart, VerdictRequested
 
@@ -149,5 +148,5 @@ def _day(model: str, move: Move, sample: int) -> Day:
 
 def _addressed(request: VerdictRequested, model: str) -> VerdictRequested:
     """Return a request to a model. Its hash is the one that a replay computes, so the two share their answers."""
-    digest = digest_of(encode(request.prompt[0]), request.prompt[1:])
+    digest = digest_of(request.prompt)
     return replace(request, id=derived_id(digest, f"memory-test:{model}", 0), model=model, prompt_sha256=digest)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.voting.prompt import HOLD_CLOSES, HOLD_KEEPS, instruction_line, instruction_of
+from quorum.agents.voting.prompt import HOLD_CLOSES, HOLD_KEEPS, instruction_of
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.decisions import NewsVetted
@@ -292,6 +292,6 @@ def test_the_instruction_explains_what_hold_does_in_the_book(strategy: dict[str,
 
 def test_the_built_in_prompt_stays_the_same_so_that_recorded_answers_match() -> None:
     assert (
-        sha256(instruction_line(make_book())).hexdigest()
+        sha256(encode(instruction_of(make_book()))).hexdigest()
         == "60345f916df2e92fe9f4163d69abc87578aa1e31ce95258d5c1e3659619342aa"
     )

@@ -346,12 +346,12 @@ def test_texts_are_dropped_when_too_many_or_too_old() -> None:
 )
 def test_a_text_concerns_its_own_instrument_or_all(key: str, concerned: set[str]) -> None:
     view = View(BOOK)
-    assert {instrument for instrument in view.instruments if view.concerns(key, instrument)} == concerned
+    assert set(view.concerned(key)) == concerned
 
 
 def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
     view = View(make_book(["SPY@x", "QQQ@x"]))
-    concerned = {key: [i for i in view.instruments if view.concerns(key, i)] for key in ("SPY", "SPY@x", "Fed")}
+    concerned = {key: list(view.concerned(key)) for key in ("SPY", "SPY@x", "Fed")}
     assert concerned == {"SPY": ["SPY@x"], "SPY@x": ["SPY@x"], "Fed": ["SPY@x", "QQQ@x"]}
 
 

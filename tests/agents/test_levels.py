@@ -6,7 +6,7 @@ from typing import Literal
 
 import pytest
 
-from quorum.agents.common.levels import levels_of
+from quorum.agents.common.levels import plausible
 from quorum.schemas.events.verdicts import VerdictGiven
 from tests.agents.builders import BTC, make_input
 
@@ -37,6 +37,6 @@ def test_an_implausible_stop_or_target_is_ignored_with_a_reason(
     vote = make_input(
         VerdictGiven, 0, BTC, question="q", instrument=BTC, model="m", action=action, confidence=0.5, **levels
     )
-    found, ignored = levels_of(vote, PRICE, ATR)
-    assert tuple((levels | found).values()) == expected
+    found, ignored = plausible(vote, PRICE, ATR)
+    assert (found.stop_price, found.target_price) == expected
     assert ignored == why

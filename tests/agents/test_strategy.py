@@ -6,6 +6,7 @@ from itertools import product
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.agents.common import records as f
 from quorum.agents.common.snapshot import NEVER
@@ -13,7 +14,8 @@ from quorum.agents.desk import Desk
 from quorum.agents.strategy.gap import next_side
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import canceled, filled, rejected, vote
+from quorum.schemas.events.verdicts import VerdictRequested
+from tests.agents.answers import canceled, filled, no_verdict, rejected, verdict, vote
 from tests.agents.builders import BTC, ETH, at, bar, clock, kill, make_book, resume
 from tests.agents.scene import Scene, all_of, cancels, kinds, only
 from tests.agents.trading import FALLING, RISING, fill_all, orders_in, scene_of, set_ema_side, targets
@@ -198,6 +200,29 @@ def test_each_instrument_has_its_own_bias() -> None:
     assert [p.key for p in all_of(TradeProposed, scene.send(vote(1, "BUY", ETH), vote(3, "SELL", BTC)))] == [ETH, BTC]
     scene.send(clock(11))
     assert scene.desk.strategy.state.due == at(13)
+
+
+def test_a_bias_expires_on_time_while_a_question_on_another_instrument_is_open() -> None:
+    scene = Scene(make_book([BTC, ETH], models=3, strategy={"mode": "consensus", "bias_ttl_min": 10}))
+    scene.send(clock(0), vote(5.25, "BUY", ETH), bar(14, 100.0))
+    first, second, _ = all_of(VerdictRequested, scene.send(clock(15)))
+    scene.send(verdict(first, "SELL"))
+    assert scene.desk.due == at(15.25) < first.deadline_at
+    scene.send(clock(15.25))
+    assert not scene.desk.view.strategy.votes
+    scene.send(replace(verdict(second, "SELL"), observed_at=at(15.3)))
+    assert list(scene.desk.view.strategy.votes) == [BTC]
+
+
+@pytest.mark.parametrize(("bias_ttl_min", "expected"), [(60, ["long"]), (15, [])])
+def test_a_question_without_consensus_neither_drops_nor_renews_the_bias(bias_ttl_min: int, expected: list[str]) -> None:
+    scene = scene_of("consensus", models=3, strategy={"bias_ttl_min": bias_ttl_min})
+    scene.send(vote(1, "BUY"), bar(14, 100.0))
+    requests = all_of(VerdictRequested, scene.send(clock(15)))
+    answers = scene.send(verdict(requests[0], "SELL"), *map(no_verdict, requests[1:]))
+    assert kinds(answers) == ["ConsensusFailed"]
+    assert scene.desk.strategy.state.due == at(1 + bias_ttl_min)
+    assert targets(scene.send(clock(16)) + scene.market(RISING, 17)) == expected
 
 
 # The proposal

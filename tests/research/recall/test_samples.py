@@ -7,7 +7,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from benchmarks.stubmodel import stub_model
-from quorum.agents.voting.prompt import instruction_line
+from quorum.agents.voting.prompt import instruction_of
+from quorum.schemas.codec import encode
 from tests.replay.cassettes import bars, book, record
 
 
@@ -21,4 +22,4 @@ def test_each_sample_is_asked_once(tmp_path: Path) -> None:
 
 
 def test_sample_zero_keeps_the_key_of_older_recordings() -> None:
-    assert b"sample" not in instruction_line(book(None))
+    assert b"sample" not in encode(instruction_of(book(None)))

@@ -110,10 +110,12 @@ class Run:
 
     def _ask(self, on_progress: Callable[[Progress], None], on_asked: Callable[[Reached], None]) -> None:
         """Request the answers that are missing from the cassette, if the book allows it."""
-        if self.book.on_unrecorded == "ask" and any(parameters_of(self.book)):
-            from quorum.replay.cassette.find import record, unanswered  # noqa: PLC0415 - imports model clients
+        book, cassette = self.book, self.settings.cassette
+        if cassette and book.on_unrecorded == "ask" and any(parameters_of(book)):
+            from quorum.replay.cassette.find import Span, record_span, unanswered  # noqa: PLC0415 - imports clients
 
-            self._asked = record(self.book, self.settings, self._recorded, on_progress, on_asked, self._stopped)
+            span = Span(self.settings.archive, self.settings.start_ns, self.settings.end_ns)
+            self._asked = record_span(book, span, cassette, self._recorded, on_progress, on_asked, self._stopped)
             self.unanswered = tuple(unanswered(self._asked))
             self._source = self._opened()
 

@@ -16,18 +16,17 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.prices import price_of, worst_cost, worst_tokens
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.cassette.ask import ModelClients, Recording, interrupted, recorded_run
+from quorum.replay.cassette.ask import Recording, recorded_run
 from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
 from quorum.replay.past import Past
-from quorum.replay.settings import Progress, Reached, Settings
+from quorum.replay.settings import Progress, Reached
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
@@ -104,35 +103,6 @@ def missing(
     return list(collector.missing.values())
 
 
-def record(
-    book: Book,
-    settings: Settings,
-    recorded: RecordedVerdicts,
-    on_progress: Callable[[Progress], None],
-    on_asked: Callable[[Reached], None],
-    stopping: threading.Event,
-    make: ModelClients = own_book_clients,
-) -> Asked:
-    """Ask all questions that a replay of `settings` would leave unanswered, and record the answers in its cassette.
-
-    Questions that `recorded` answers are not asked. Raises QuorumError if a model keeps failing, ArchiveError if
-    the cassette cannot be used, BookError if a price or a key is missing, and InterruptedRecordingError if `stopping`
-    is set meanwhile. Recorded answers are kept in every case.
-    """
-    if settings.cassette is None:
-        raise ValueError("a recording needs a cassette")
-    return record_span(
-        book,
-        Span(settings.archive, settings.start_ns, settings.end_ns),
-        settings.cassette,
-        recorded,
-        on_progress,
-        on_asked,
-        stopping,
-        make,
-    )
-
-
 def record_span(
     book: Book,
     span: Span,
@@ -141,27 +111,24 @@ def record_span(
     on_progress: Callable[[Progress], None],
     on_asked: Callable[[Reached], None],
     stopping: threading.Event,
-    make: ModelClients = own_book_clients,
     *,
     run: str = "",
     ends: bool = True,
 ) -> Asked:
-    """Ask and record as `record` does, for a time span of an archive.
+    """Ask all questions that `recorded` and the cassette leave unanswered in a replay, and record the answers there.
 
     Recordings with the same `run` share one `per_run_usd`, until one that `ends` the run has all its answers.
+
+    Raises QuorumError if a model keeps failing, ArchiveError if the cassette cannot be used, BookError if a price or a
+    key is missing, and InterruptedRecordingError if `stopping` is set meanwhile. Answers are kept in every case.
     """
-    with Recording(book, cassette, run or recorded_run(book, *span[:3]), make) as recording:
+    with Recording(book, cassette, run or recorded_run(book, *span[:3])) as recording:
         ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
-        while (
-            requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask)
-        ) or stopping.is_set():
-            if not stopping.is_set():
-                recording.ask(requests, on_asked, stopping)
+        while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask):
+            recording.ask(requests, on_asked, stopping)
             if stopping.is_set():
-                raise interrupted(len(recording.asked.requests), cassette)
-        if ends and not recording.asked.failed:
-            recording.complete()
-        return recording.asked
+                break
+        return recording.finish(stopping, ends=ends)
 
 
 def _one_by_one(recording: Recording, on_asked: Callable[[Reached], None], stopping: threading.Event) -> Ask:
@@ -170,8 +137,7 @@ def _one_by_one(recording: Recording, on_asked: Callable[[Reached], None], stopp
         on_asked(Reached(done, done, recording.paid(), NOTHING))  # what is to come is unknown
 
     def ask(request: VerdictRequested) -> bool:
-        if not stopping.is_set():
-            recording.ask([request], show, stopping)
+        recording.ask([request], show, stopping)
         return not stopping.is_set()
 
     return ask
@@ -243,16 +209,12 @@ def check_answered(book: Book, asked: Asked) -> None:
 
 def unanswered(asked: Asked) -> list[str]:
     """Describe the unanswered questions: one text per model and reason, with the detail of the first failure."""
-    first: dict[tuple[str, str], str] = {}
-    counts: dict[tuple[str, str], int] = {}
+    details: dict[tuple[str, str], list[str]] = {}
     for (model, _, _), failure in asked.failed.items():
-        group = model, failure.reason
-        counts[group] = counts.get(group, 0) + 1
-        first.setdefault(group, failure.detail)
+        details.setdefault((model, failure.reason), []).append(f" ({failure.detail})" if failure.detail else "")
     return [
-        f"{count:,} questions to model {model!r} have no answer: {reason.replace('_', ' ')}"
-        f"{f' ({first[model, reason]})' if first[model, reason] else ''}"
-        for (model, reason), count in sorted(counts.items())
+        f"{len(each):,} questions to model {model!r} have no answer: {reason.replace('_', ' ')}{each[0]}"
+        for (model, reason), each in sorted(details.items())
     ]
 
 

@@ -1,7 +1,8 @@
 """Decides when a recording asks one model its next question, and which questions it asks again.
 
 A server that answers one request at a time lets the others time out in its queue. So a recording begins with one call,
-adds one for each answer that has not had to wait, and halves their number when a call fails on the way.
+adds one for each answer that has not had to wait, and halves their number when a call fails on the way. A
+question counts as over budget only if the budget refuses it while no other call to its model is under way.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from math import inf
 from quorum.replay.cassette.recorded import Verdict, is_answer
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import ModelSettings
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictRequested
+from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictRequested
 
 SECONDS_PER_MIN = 60.0
 QUICK_SHARE, QUICK_FACTOR = 0.25, 1.5
@@ -37,9 +38,6 @@ class ModelQueue:
         """Number of calls that may be under way now."""
         self.failures = 0
         """Number of consecutive questions that the model has failed."""
-        self.settled = 0
-        self.is_refused = False
-        """Whether the budget has refused a call."""
         self._is_hosted = settings.is_hosted
         self._changed = threading.Condition()
         self._interval_s = SECONDS_PER_MIN / (settings.max_calls_per_min or inf)
@@ -49,16 +47,12 @@ class ModelQueue:
         """For each question under way, whether another has been under way with it."""
         self._repeats: Counter[str] = Counter()
 
-    def __len__(self) -> int:
-        """Return the number of questions that are not under way."""
-        return len(self.left)
-
     def get(self, stopping: threading.Event) -> VerdictRequested | None:
-        """Return the next question when it may be asked; None if none is left, or the recording or its budget ends."""
+        """Return the next question when it may be asked; None if none is left, or if the recording stops."""
         with self._changed:
             while len(self._is_crowded) >= self.allowed and self.left and not stopping.is_set():
                 self._changed.wait(WAKE_S)
-            if not self.left or self.is_refused or stopping.is_set():
+            if not self.left or stopping.is_set():
                 return None
             request = self.left.popleft()
             self._is_crowded = dict.fromkeys([*self._is_crowded, request.id], bool(self._is_crowded))
@@ -67,18 +61,16 @@ class ModelQueue:
             self._next_at += self._interval_s
         return None if at > now and stopping.wait(at - now) else request
 
-    def put_back(self, request: VerdictRequested) -> None:
-        """Put back a question that was not asked."""
-        with self._changed:
-            self.left.appendleft(request)
-
     def ended(self, request: VerdictRequested, verdict: Verdict) -> bool:
         """Learn from a verdict. Return whether it is final; if not, its question is in the queue again."""
         with self._changed:
             self._changed.notify(2)
             was_crowded = self._is_crowded.pop(request.id)
-            if isinstance(verdict, VerdictFailed) and verdict.reason == "over_budget":
-                return True
+            if has_failed(verdict, "over_budget"):
+                if was_crowded:  # calls under way reserve their worst case, and may cost less
+                    self.allowed = max(1, min(self.allowed, len(self._is_crowded)))
+                    self.left.appendleft(request)
+                return not was_crowded
             if is_answer(verdict):
                 self.failures = self.failures + 1 if isinstance(verdict, VerdictFailed) else 0
                 self._speed_up(verdict.latency_ms, (request.deadline_at - request.observed_at) / NS_PER_MS)
@@ -87,7 +79,7 @@ class ModelQueue:
                 self.allowed, self._calm_in = max(1, self.allowed // 2), CALM_ANSWERS
             else:
                 self.failures += 1
-            was_turned_away = self._is_hosted and not verdict.cost_usd and not _is_timeout(verdict)
+            was_turned_away = self._is_hosted and not verdict.cost_usd and not has_failed(verdict, "timeout")
             if not (was_crowded or was_turned_away) or self._repeats[request.id] == MAX_REPEATS:
                 return True
             self._repeats[request.id] += 1
@@ -101,5 +93,6 @@ class ModelQueue:
             self.allowed = min(self.allowed + 1, self.max_concurrent)
 
 
-def _is_timeout(verdict: Verdict) -> bool:
-    return isinstance(verdict, VerdictFailed) and verdict.reason == "timeout"
+def has_failed(verdict: Verdict, reason: FailReason) -> bool:
+    """Return whether a verdict is a failure for this reason."""
+    return isinstance(verdict, VerdictFailed) and verdict.reason == reason

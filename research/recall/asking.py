@@ -8,8 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from quorum.connectors.models import own_book_clients
-from quorum.replay.cassette.ask import Recording, interrupted, recorded_run
+from quorum.replay.cassette.ask import Recording, recorded_run
 from quorum.replay.cassette.find import Estimate, Span, estimate_of
 from quorum.replay.cassette.gateway import Asked, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -35,7 +34,7 @@ def ask(
     on_asked: Callable[[Reached], None],
     stopping: threading.Event,
 ) -> Asked:
-    """Ask and record what the cassette does not answer. Raises as `replay.cassette.find.record` does.
+    """Ask and record what the cassette does not answer. Raises as `replay.cassette.find.record_span` does.
 
     The book's Python voters are run, so it must not come from a log.
     """
@@ -44,14 +43,10 @@ def ask(
     if not models:
         return known
     tested = replace(book, analysts=replace(book.analysts, models=models, screen=""))  # others need no API key
-    with Recording(tested, cassette, f"memory-{recorded_run(book, *span[:3])}", own_book_clients) as recording:
+    with Recording(tested, cassette, f"memory-{recorded_run(book, *span[:3])}") as recording:
         asked = recording.asked
         recording.ask([each for plan in plans for each in _unanswered(book, plan, asked.recorded)], on_asked, stopping)
-        if stopping.is_set():
-            raise interrupted(len(asked.requests), cassette)
-        if not asked.failed:
-            recording.complete()
-        return asked
+        return recording.finish(stopping)
 
 
 def votes_of(book: Book, plan: Plan, recorded: RecordedVerdicts) -> dict[str, int]:

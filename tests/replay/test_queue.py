@@ -52,6 +52,20 @@ def test_a_server_without_a_queue_soon_gets_all_calls_at_once(answer_s: int) -> 
     assert recorded(100, answer_s)[1] == 7 * answer_s  # 1 + 2 + 4 + 8 + 16 + 16 + 12 questions
 
 
+def test_a_question_is_over_budget_only_if_it_is_refused_while_no_other_is_under_way() -> None:
+    queue, running = ModelQueue(ModelSettings(kind="openai")), threading.Event()
+    first, second, third = questions = [question(id=f"q{n}") for n in range(3)]
+    queue.left.extend(questions)
+    queue.allowed = 2
+    assert (queue.get(running), queue.get(running)) == (first, second)
+    assert not queue.ended(second, failed(second, "over_budget", 0))
+    assert (queue.allowed, list(queue.left)) == (1, [second, third])
+    assert queue.ended(first, answered(first, HOLD, 1))
+    assert queue.get(running) == second
+    assert queue.ended(second, failed(second, "over_budget", 0))
+    assert (queue.failures, list(queue.left)) == (0, [third])
+
+
 def test_a_timeout_that_an_older_cassette_contains_is_no_answer() -> None:
     timeout = replace(failed(question(), "timeout", 30_000), parameters_sha256="p")
     assert RecordedVerdicts(verdicts_of([("line 1", timeout)])).find(question(), "p") is None

@@ -54,6 +54,7 @@ def conformance(
     from quorum.testkit.conformance.player import Settings
     from quorum.testkit.conformance.requirements import judge
     from quorum.testkit.conformance.script import play
+    from quorum.testkit.conformance.stage import KafkaStage
 
     if run:
         refuse_options(ctx, "--run, which restarts the executor itself", "restart_command")
@@ -62,7 +63,8 @@ def conformance(
         price=amount("--price", price), quantity=amount("--quantity", quantity, may_be_zero=True), wait_s=wait
     )
     with _topics() as kafka, _executor(kafka, run, restart_command) as restart:
-        findings = judge(*play(kafka, read, settings, restart, lambda name: typer.echo(f"scenario: {name}", err=True)))
+        stage = KafkaStage(kafka, read)
+        findings = judge(play(stage, settings, restart, lambda name: typer.echo(f"scenario: {name}", err=True)))
     if as_json:
         print_json(findings)
     else:

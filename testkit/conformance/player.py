@@ -5,27 +5,27 @@ Orders that do not end by themselves are canceled, so that nothing is left at a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from decimal import Decimal
 from typing import Any
 
 import msgspec
 
-from quorum.agents.common.money import ONE, ZERO, add, divide, floor_to_step, multiply, plain
+from quorum.agents.common.money import ONE, ZERO, floor_to_step, plain
 from quorum.schemas.base import derived_id
-from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
-from quorum.testkit.conformance.played import LATE, Case, Played
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
+from quorum.testkit.conformance.transcript import OVERDUE, Order
 
-LOTS = Decimal(10)
+LOTS = 10
 FAR, AWAY = Decimal("0.5"), Decimal("1.02")
 """Price of an order that rests, and of one that trades at once, as shares of the market price."""
 DISTANCE = Decimal("0.05")
 """Distance of a stop and a target from their entry, as a share of the price."""
 SHORT_OF, BEYOND = Decimal("0.6"), Decimal("1.2")
 """Shares of that distance: at the first, nothing may trade; at the second, something must."""
-QUOTED, THIN = Decimal(5), ONE
+QUOTED, THIN = 5, 1
 """Quoted size, in order quantities. The paper executor takes a tenth of a quote, so it fills in two parts or in ten."""
 
 
@@ -35,7 +35,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     price: Decimal
     """Price near the market's. Irrelevant on paper."""
     quantity: Decimal = ZERO
-    """Quantity per order. 0 means ten lots, or more if the minimum notional requires it."""
+    """Quantity per order. 0 means ten lots, or more if an order far from the price would miss the minimum notional."""
     wait_s: float = 20.0
     """Maximum wait for an answer."""
     start_s: float = 60.0
@@ -47,194 +47,129 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 class Player:
     """Sends orders for a book's first instrument."""
 
-    def __init__(self, stage: Stage, book: Book, settings: Settings, on_scenario: Callable[[str], None]) -> None:
+    def __init__(self, stage: Stage, settings: Settings, on_scenario: Callable[[str], None]) -> None:
         """`on_scenario` is called with the name of each scenario."""
-        self.stage, self.settings = stage, settings
-        self.instrument = book.instruments[0]
-        self.quantity = settings.quantity or smallest_quantity(self.instrument, settings.price)
-        self.has_exits = book.exits.is_on
-        self.moves = False
+        self.stage, self.settings, self.seen, self._on_scenario = stage, settings, stage.seen, on_scenario
+        self.instrument = self.seen.book.instruments[0]
+        lots = LOTS * self.instrument.lot_size
+        times = self.instrument.min_notional / (lots * FAR * settings.price * self.instrument.multiplier)
+        self.quantity = settings.quantity or plain(lots * max(times.to_integral_value("ROUND_CEILING"), ONE))
+        self.follows_quotes = False
         """Whether the executor trades at the stage's prices, so that orders can be triggered."""
-        self._book, self._on_scenario, self._scenario = book, on_scenario, ""
+        self._scenario, self._is_batching = "", False
         self.make_market()
-
-    # Sending
 
     def begin(self, scenario: str) -> None:
         """Set the scenario of the next orders."""
         self._scenario = scenario
         self._on_scenario(scenario)
 
-    def make_market(self, share: Decimal = ONE, *, is_thin: bool = False) -> None:
-        """Quote a share of the price, for several times an order's quantity, or in a thin market for just that much."""
-        self.stage.price = self.at(share)
-        self.stage.size = multiply(self.quantity, THIN if is_thin else QUOTED)
+    def make_market(self, share: Decimal = ONE, size: int = QUOTED) -> None:
+        """Quote a share of the price, for `size` times an order's quantity."""
+        self.stage.price, self.stage.size = self.at(share), size * self.quantity
 
     def at(self, share: Decimal) -> Decimal:
         """Return a share of the price, rounded down to the tick size."""
-        return plain(floor_to_step(multiply(self.settings.price, share), self.instrument.tick_size))
+        return plain(floor_to_step(share * self.settings.price, self.instrument.tick_size))
 
-    def order(self, side: str, times: int = 1, **fields: Any) -> str:  # noqa: ANN401 - the order's own fields
-        """Send an order `times` over, and return its id."""
+    # Sending
+
+    @contextmanager
+    def batch(self) -> Iterator[None]:
+        """Send the block's requests as a desk sends those of one journal entry: after one quote, before one report."""
+        if self._is_batching:
+            yield
+            return
+        self._is_batching = True
         self.stage.quote()
-        order = self.request(side, **fields)
-        for _ in range(times - 1):
-            self.stage.deliver(self.stage.sent[-1].event)
+        yield
         self.stage.report()
-        return order
+        self._is_batching = False
 
-    def orders(self, sides: Sequence[str]) -> list[str]:
-        """Send market orders all at once, and return their ids."""
-        self.stage.quote()
-        ids = [self.request(side) for side in sides]
-        self.stage.report()
-        return ids
-
-    def enter(
-        self,
-        worth: Decimal = Decimal(2),
-        times: int = 1,
-        stop_price: Decimal | None = None,
-        *,
-        exits_early: bool = False,
-    ) -> str:
-        """Send an entry with its stop and target all at once, as a desk does, and return its id.
-
-        `worth` is its max_notional as a share of its value; `times` multiplies its quantity; `exits_early` also cancels
-        it at once and closes what it has filled.
-        """
-        self.stage.quote()
-        quantity = multiply(self.quantity, Decimal(times))
-        notional = multiply(multiply(quantity, self.settings.price), self.instrument.multiplier)
-        entry = self.stage.next_id(ahead=2)
-        distance = {"trigger_distance": self.at(DISTANCE)}
-        level = distance if stop_price is None else {"trigger_price": stop_price}
-        guard: dict[str, Any] = {"quantity": quantity, "protects": entry, "reduce_only": True}
-        self.request("sell", order_type="stop", role="stop", **guard, **level)
-        self.request("sell", order_type="take_profit", role="target", **guard, **distance)
-        self.request("buy", quantity=quantity, max_notional=plain(multiply(notional, worth)))
-        if exits_early:
-            self._request_early_exit(entry)
-        self.stage.report()
-        return entry
-
-    def move_stop(self, entry: str) -> None:
-        """Replace a filled entry's stop by one at the usual distance, and cancel the old one once that is accepted."""
-        old, trigger = _protective_orders(self.case(), entry)[0], self.case().fills(entry)[0].price - self.at(DISTANCE)
-        terms: dict[str, Any] = {"protects": entry, "replaces": old, "exit_kind": "trailing_stop", "reduce_only": True}
-        terms["quantity"] = self.case().requested(entry).quantity
-        new = self.order("sell", order_type="stop", role="stop", trigger_price=plain(trigger), **terms)
-        if self.until(lambda case: bool(case.replies_by_order[new])) and not self.case().has_ended(new):
-            self.cancel(old, reason="the stop has moved")
-
-    def exit_early(self, entry: str) -> None:
-        """Cancel an entry and close what it has filled, as a desk does when it changes its mind."""
-        self.stage.quote()
-        self._request_early_exit(entry)
-        self.stage.report()
-
-    def _request_early_exit(self, entry: str) -> None:
-        self._request_cancel(entry)
-        self.request("sell", reduce_only=True)
-
-    def reach(self, entry: str, direction: int) -> None:
-        """Move the market until the stop (down, -1) or the target (up, 1) of an entry must trade, then close.
-
-        Sets `moves` to whether it traded. At a real venue the market does not follow, so nothing trades.
-        """
-        fills = self.case().fills(entry)
-        if fills:
-            distance = multiply(self.at(DISTANCE), Decimal(direction))
-            self.stage.price = add(fills[0].price, multiply(distance, SHORT_OF))
-            self.stage.run_market(QUOTE_EVERY_S)
-            self.stage.price = add(fills[0].price, multiply(distance, BEYOND))
-            self.moves = self.until(lambda case: any(case.filled(order) for order in _protective_orders(case, entry)))
-            self.end_entries()
-        self.close()
-        self.make_market()
-
-    def request(self, side: str, **fields: Any) -> str:  # noqa: ANN401
-        """Send an order, by default a market order, and return its id. The next `report` confirms its delivery."""
+    def order(self, side: str, times: int = 1, **fields: Any) -> Order:  # noqa: ANN401 - the order's own fields
+        """Send an order `times` over, by default a market order."""
         defaults = {
             "quantity": self.quantity,
             "order_type": "market",
             "role": "exit" if fields.get("reduce_only") else "entry",
-            "approval": derived_id(self.stage.run, "approval", len(self.stage.sent)),
+            "approval": derived_id(self.stage.run, "approval", len(self.seen.sent)),
         }
-        return self.stage.send(self._scenario, OrderRequested, side=side, **(defaults | fields))
+        with self.batch():
+            self.stage.send(self._scenario, OrderRequested, times, side=side, **(defaults | fields))
+        return self.seen.orders[-1]
 
-    def cancel(self, *orders: str, times: int = 1, reason: str = "conformance") -> None:
-        """Cancel orders, sending each request `times` over."""
-        self.stage.quote()
-        for order in orders:
-            self._request_cancel(order, reason)
-            for _ in range(times - 1):
-                self.stage.deliver(self.stage.sent[-1].event)
-        self.stage.report()
+    def limit(self, share: Decimal, **fields: Any) -> Order:  # noqa: ANN401
+        """Send a limit order to buy at a share of the price."""
+        return self.order("buy", order_type="limit", limit_price=self.at(share), **fields)
 
-    def _request_cancel(self, order: str, reason: str = "conformance") -> None:
-        self.stage.send(self._scenario, CancelRequested, order=order, reason=reason)
+    def exit(self, order_type: str = "market", **fields: Any) -> Order:  # noqa: ANN401
+        """Send a reduce-only order to sell."""
+        role = {"market": "exit", "stop": "stop", "take_profit": "target"}[order_type]
+        return self.order("sell", order_type=order_type, role=role, reduce_only=True, **fields)
+
+    def enter(self, worth: Decimal = Decimal(2), times: int = 1, stop_price: Decimal | None = None) -> Order:
+        """Send an entry with its stop and target.
+
+        `worth` is its max_notional as a share of its value, and `times` multiplies its quantity.
+        """
+        quantity, distance = times * self.quantity, self.at(DISTANCE)
+        notional = plain(worth * quantity * self.settings.price * self.instrument.multiplier)
+        guard = {"quantity": quantity, "protects": self.stage.next_id(ahead=2)}
+        with self.batch():
+            self.exit("stop", trigger_price=stop_price, trigger_distance=None if stop_price else distance, **guard)
+            self.exit("take_profit", trigger_distance=distance, **guard)
+            return self.order("buy", quantity=quantity, max_notional=notional)
+
+    def cancel(self, *orders: Order | str, times: int = 1, reason: str = "conformance") -> None:
+        """Cancel orders or ids, sending each request `times` over."""
+        with self.batch():
+            for id in (each if isinstance(each, str) else each.request.id for each in orders):
+                self.stage.send(self._scenario, CancelRequested, times, order=id, reason=reason)
+
+    def reach(self, entry: Order, direction: int) -> None:
+        """Move the market until the stop (down, -1) or the target (up, 1) of an entry must trade, then close.
+
+        Sets `follows_quotes` to whether it traded. At a real venue the market does not follow, so nothing trades.
+        """
+        if entry.first_price is not None:
+            self.stage.price = entry.first_price + direction * SHORT_OF * self.at(DISTANCE)
+            self.stage.run_market(QUOTE_EVERY_S)
+            self.stage.price = entry.first_price + direction * BEYOND * self.at(DISTANCE)
+            self.follows_quotes = self.until(lambda: any(o.filled for o in self.seen.orders if o.entry is entry))
+            self.end_entries()
+        self.close()
+        self.make_market()
 
     def close(self) -> None:
         """Close the position, then cancel the orders that protected it, as a desk does."""
-        self.order("sell", reduce_only=True, quantity=plain(multiply(self.quantity, LOTS)))
+        self.exit(quantity=plain(LOTS * self.quantity))
         self.end_entries()
         self.end()
 
-    # Reading
+    # Waiting
 
-    def case(self) -> Case:
-        """Return all orders and answers so far."""
-        return Case(Played(self._book, self.stage.sent), self.stage.replies)
-
-    def is_refused(self) -> bool:
-        """Return whether the sequencer would refuse a record of the executor. Its state is then unknown."""
-        return any(reply.refused for reply in self.stage.replies)
-
-    def until(self, done: Callable[[Case], bool], timeout_s: float = 0.0) -> bool:
-        """Run the market until `done`, a timeout or a refused record, and return whether it is done."""
+    def until(self, done: Callable[[], object], timeout_s: float = 0.0) -> bool:
+        """Run the market until `done`, a timeout or an unreadable record, and return whether it is done."""
         for _ in range(round((timeout_s or self.settings.wait_s) / QUOTE_EVERY_S)):
-            if done(self.case()):
-                return True
-            if self.is_refused():
-                return False
+            if done() or self.seen.unreadable:
+                break
             self.stage.run_market(QUOTE_EVERY_S)
-        return done(self.case())
-
-    def until_filled(self, order: str) -> None:
-        """Wait for an order's first fill."""
-        self.until(lambda case: bool(case.fills(order)))
+        return bool(done())
 
     def end_entries(self, timeout_s: float = 0.0) -> None:
         """Wait until all orders have ended, except stops and targets."""
-        self.until(lambda case: all(case.has_ended(o) or case.requested(o).protects for o in case.orders), timeout_s)
+        self.until(lambda: all(each.has_ended or each.entry for each in self.seen.orders), timeout_s)
 
     def end(self) -> None:
         """Cancel stops and targets, wait until all orders have ended, and cancel the rest."""
-        self._cancel_open(lambda case, order: bool(case.requested(order).protects), "position closed")
-        self.until(_all_ended)
-        self._cancel_open(lambda *_: True, LATE)
+        self._cancel_open((each for each in self.seen.orders if each.entry), "position closed")
+        self.until(self._have_all_ended)
+        self._cancel_open(self.seen.orders, OVERDUE)
 
-    def _cancel_open(self, matches: Callable[[Case, str], bool], reason: str) -> None:
-        case = self.case()
-        open_orders = [o for o in case.orders if o not in case.cancels and not case.has_ended(o) and matches(case, o)]
-        if open_orders:
-            self.cancel(*open_orders, reason=reason)
-            self.until(_all_ended)
+    def _cancel_open(self, orders: Iterable[Order], reason: str) -> None:
+        if still_open := [each for each in orders if not (each.cancel or each.has_ended)]:
+            self.cancel(*still_open, reason=reason)
+            self.until(self._have_all_ended)
 
-
-def _all_ended(case: Case) -> bool:
-    return all(map(case.has_ended, case.orders))
-
-
-def _protective_orders(case: Case, entry: str) -> list[str]:
-    """Return an entry's stop and target."""
-    return [order for order in case.orders if case.requested(order).protects == entry]
-
-
-def smallest_quantity(instrument: Instrument, price: Decimal) -> Decimal:
-    """Return a quantity that meets the minimum notional, even for an order that rests far from the price."""
-    lots = multiply(instrument.lot_size, LOTS)
-    worth = multiply(multiply(multiply(price, FAR), lots), instrument.multiplier)
-    times = divide(instrument.min_notional, worth).to_integral_value("ROUND_CEILING")
-    return plain(multiply(lots, max(times, ONE)))
+    def _have_all_ended(self) -> bool:
+        return all(each.has_ended for each in self.seen.orders)

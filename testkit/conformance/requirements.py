@@ -1,25 +1,34 @@
 """The executor's contract as requirements: each is a pure function of the orders sent and the answers on `fills`.
 
-docs/executing.md describes the contract in prose. No requirement depends on a price, so they apply on paper and at any
-venue. Requirements about positions are in `testkit.conformance.protection`.
+docs/executing.md describes the contract in prose. Prices are taken only from the fills, in the order in which they were
+read, so the requirements apply on paper and at any venue. A requirement's docstring is the promise that users read.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from itertools import takewhile
 from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, add, subtract
-from quorum.agents.common.order import TRANSITIONS, Status
+from quorum.agents.common.money import ZERO, add, multiply, subtract
+from quorum.agents.common.order import SIGN, TRANSITIONS
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderCanceled, OrderExpired, OrderFilled
-from quorum.testkit.conformance import protection
-from quorum.testkit.conformance.played import Breach, Case, Played, Reply
+from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+from quorum.testkit.conformance.transcript import OVERDUE, Breach, Order, Step, Transcript
 
 RESTART = "restart"
 """Name of the scenario that has its own requirement."""
+CROSSING_NS = 1 * NS_PER_S
+"""How long an entry may still fill after its stop or target has traded: such a fill crossed the cancel."""
+SLIPPAGE, SLIPPAGE_TICKS = Decimal("0.005"), Decimal(2)
+"""How far a fill may be from its trigger: this share of the price plus this many ticks."""
+Check = Callable[[Transcript], Iterator[Breach]]
+REQUIREMENTS: dict[str, tuple[Check, Callable[[Order], object] | None]] = {}
 
 
 class Finding(msgspec.Struct, frozen=True):
@@ -31,308 +40,301 @@ class Finding(msgspec.Struct, frozen=True):
     breaches: list[Breach]
 
 
-# Requirements
-
-
-def _readable(case: Case) -> Iterator[Breach]:
-    for reply in case.replies:
-        if reply.refused:
-            yield case.breach("", reply.refused, reply)
-
-
-def _in_one_partition(case: Case) -> Iterator[Breach]:
-    name = case.played.book.name.encode()
-    for reply in case.replies:
-        if reply.key != name:
-            yield case.breach("", f"the record's key is {reply.key!r}, not the book {name!r}", reply)
-        elif reply.record.partition != case.replies[0].record.partition:
-            yield case.breach(
-                "",
-                f"partition {reply.record.partition}: the book's answers must be in one partition, to keep their order",
-                reply,
-            )
-
-
-def _matches_its_order(case: Case) -> Iterator[Breach]:
-    for reply in case.unmatched:
-        yield case.breach(reply.answer.order if reply.answer else "", "no such order was requested", reply)
-    for order, replies in case.replies_by_order.items():
-        requested = case.requested(order)
-        for reply in replies:
-            answer = reply.answer
-            if answer is None:
-                continue
-            if answer.book != requested.book:
-                yield case.breach(order, f"book is {answer.book!r}, not the order's {requested.book!r}", reply)
-            if answer.key != requested.instrument:
-                yield case.breach(order, f"key is {answer.key!r}, not the instrument {requested.instrument!r}", reply)
-            if isinstance(answer, OrderFilled) and answer.side != requested.side:
-                yield case.breach(order, f"a {requested.side} order was filled as a {answer.side}", reply)
-
-
-def _unique_ids(case: Case) -> Iterator[Breach]:
-    for first, again in case.duplicates:
-        if first.answer and again.answer and _without_times(first.answer) != _without_times(again.answer):
-            place = first.record.place
-            yield case.breach(again.answer.order, f"id {again.answer.id} has different content at {place}", again)
-
-
-def _without_times(answer: OrderAnswer) -> OrderAnswer:
-    return msgspec.structs.replace(answer, occurred_at=1, observed_at=1)
-
-
-def _answered(case: Case) -> Iterator[Breach]:
-    for order, sent in case.orders.items():
-        if sent.scenario != RESTART and not case.replies_by_order[order]:
-            yield case.breach(order, "no answer: neither accepted nor rejected nor expired")
-
-
-def _accepted_first(case: Case) -> Iterator[Breach]:
-    for order, replies in case.replies_by_order.items():
-        for reply in replies:
-            if isinstance(reply.answer, OrderAccepted):
-                break
-            if isinstance(reply.answer, OrderFilled):
-                yield case.breach(order, "filled before it was accepted", reply)
-                break
-
-
-def _valid_transitions(case: Case) -> Iterator[Breach]:
-    for order, replies in case.replies_by_order.items():
-        status: Status = "requested"
-        filled, quantity = ZERO, case.requested(order).quantity
-        for reply in replies:
-            answer = reply.answer
-            if answer is None:
-                continue
-            following = TRANSITIONS.get((status, type(answer)))
-            if following is None:
-                yield case.breach(order, f"{type(answer).__name__}, but the order is {status}", reply)
-                continue
-            status = following
-            if isinstance(answer, OrderFilled):
-                filled = add(filled, answer.quantity)
-                if filled >= quantity:
-                    status = "filled"
-
-
-def _quantities(case: Case) -> Iterator[Breach]:
-    for order, replies in case.replies_by_order.items():
-        quantity, filled = case.requested(order).quantity, ZERO
-        for reply in replies:
-            if not isinstance(reply.answer, OrderFilled):
-                continue
-            filled = add(filled, reply.answer.quantity)
-            if filled > quantity:
-                yield case.breach(order, f"{filled} filled, but only {quantity} ordered", reply)
-            elif reply.answer.leaves_quantity != subtract(quantity, filled):
-                leaves = reply.answer.leaves_quantity
-                yield case.breach(order, f"{filled} of {quantity} filled, but leaves_quantity is {leaves}", reply)
-
-
-def _cancels(case: Case) -> Iterator[Breach]:
-    for order in _canceled(case):
-        if not case.has_ended(order):
-            yield case.breach(order, "a cancel was requested, but the order is neither canceled nor filled")
-
-
-def _canceled(case: Case) -> Iterator[str]:
-    """Yield the answered orders that were canceled, except in the restart scenario."""
-    for order in case.cancels:
-        if order in case.orders and case.orders[order].scenario != RESTART and case.replies_by_order[order]:
-            yield order
-
-
-def _ended(case: Case) -> Iterator[Breach]:
-    for order in case.late:
-        requested = case.requested(order)
-        must_end = requested.order_type == "market" or requested.expires_at
-        if must_end and case.replies_by_order[order] and case.orders[order].scenario != RESTART:
-            yield case.breach(order, "was still open long after it should have ended")
-
-
-def _canceled_unrequested(case: Case) -> Iterator[Breach]:
-    for order, replies in case.replies_by_order.items():
-        requested = case.requested(order)
-        if requested.order_type == "market" or requested.reduce_only or requested.expires_at:
-            continue  # a venue may cancel the rest of these on its own
-        cancel = case.cancels.get(order)
-        for reply in replies:
-            if isinstance(reply.answer, OrderCanceled) and (cancel is None or reply.at < cancel.at):
-                yield case.breach(order, "canceled without a request", reply)
-
-
-def _late(case: Case) -> Iterator[Breach]:
-    for order in _sent_late(case):
-        for reply in case.replies_by_order[order]:
-            if not isinstance(reply.answer, OrderExpired):
-                answer_type = type(reply.answer).__name__
-                yield case.breach(
-                    order, f"{answer_type}, but it arrived after its place_by: answer only OrderExpired", reply
-                )
-
-
-def _sent_late(case: Case) -> Iterator[str]:
-    """Return the orders that were sent after their `place_by`."""
-    return (order for order, sent in case.orders.items() if 0 < case.requested(order).place_by < sent.at)
-
-
-def _post_only(case: Case) -> Iterator[Breach]:
-    for order, replies in case.replies_by_order.items():
-        for reply in replies if case.requested(order).post_only else ():
-            if isinstance(reply.answer, OrderFilled | OrderCanceled):
-                yield case.breach(order, "it is post-only and crosses the market: answer OrderRejected", reply)
-
-
-def _expiry(case: Case) -> Iterator[Breach]:
-    late = set(_sent_late(case))
-    for order, replies in case.replies_by_order.items():
-        if order in late:
-            continue
-        expires_at = case.requested(order).expires_at
-        for reply in replies:
-            if isinstance(reply.answer, OrderExpired):
-                if not expires_at:
-                    yield case.breach(order, "expired, but it is good till canceled", reply)
-                elif reply.answer.occurred_at < expires_at - MAX_CLOCK_SKEW_NS:
-                    early_s = (expires_at - reply.answer.occurred_at) / 1e9
-                    yield case.breach(order, f"expired {early_s:.1f} s before its time", reply)
-            elif isinstance(reply.answer, OrderCanceled) and expires_at and order not in case.cancels:
-                yield case.breach(order, "canceled at its expiry: answer OrderExpired instead", reply)
-
-
-def _restart(case: Case) -> Iterator[Breach]:
-    for order, sent in case.orders.items():
-        if sent.scenario == RESTART and not case.has_ended(order):
-            state = f"it is still {case.status(order)}" if case.replies_by_order[order] else "it was never answered"
-            yield case.breach(order, f"was forgotten during the restart: {state}")
-
-
-def _traded(case: Case) -> Iterator[Breach]:
-    if not any(case.filled(order) for order in case.orders):
-        yield Breach(
-            "",
-            "",
-            "no order was filled, so little was tested; check that --price and --quantity suit the venue",
-        )
-
-
-def _always(_: Case) -> bool:
-    return True
-
-
-class Requirement(msgspec.Struct, frozen=True):
-    """A requirement's name, its promise, its check, and whether the script has tested it."""
-
-    name: str
-    promise: str
-    check: Callable[[Case], Iterator[Breach]]
-    shown: Callable[[Case], bool] = _always
-
-
-def _is_cut(case: Case, order: str) -> bool:
-    """Return whether an order is only partly filled."""
-    return ZERO < case.filled(order) < case.requested(order).quantity
-
-
-REQUIREMENTS: tuple[Requirement, ...] = (
-    Requirement("readable", "the sequencer accepts every record: schema, times, topic", _readable),
-    Requirement("place", "every record's key is the book, and all its answers are in one partition", _in_one_partition),
-    Requirement("address", "book, order, instrument and side match a requested order", _matches_its_order),
-    Requirement("ids", "an id is repeated only with the same content", _unique_ids),
-    Requirement("answer", "every order is accepted, rejected or, if it came too late, expired", _answered),
-    Requirement("acceptance", "an order is accepted before it is filled", _accepted_first),
-    Requirement("life", "an order is accepted once and ends once, with no answers after that", _valid_transitions),
-    Requirement("quantity", "fills sum to at most the quantity, and leaves_quantity is the rest", _quantities),
-    Requirement("end", "an order that must not rest ends", _ended),
-    Requirement("cancel", "a cancel ends an order, unless a fill does", _cancels, lambda case: any(_canceled(case))),
-    Requirement(
-        "unasked",
-        "a resting order is not canceled without a request",
-        _canceled_unrequested,
-        lambda case: any(case.requested(o).order_type == "limit" and case.is_accepted(o) for o in case.orders),
-    ),
-    Requirement(
-        "expiry",
-        "an order expires at its time, and is reported as expired",
-        _expiry,
-        lambda case: any(case.requested(o).expires_at and case.is_accepted(o) for o in case.orders),
-    ),
-    Requirement(
-        "late",
-        "an order that arrives after its place_by expires without being placed",
-        _late,
-        lambda case: any(map(case.answers, _sent_late(case))),
-    ),
-    Requirement(
-        "post-only",
-        "a post-only order that would trade on arrival is rejected",
-        _post_only,
-        lambda case: any(case.requested(o).post_only and case.has_ended(o) for o in case.orders),
-    ),
-    Requirement(
-        "reduce-only",
-        "a reduce-only order neither opens nor reverses a position",
-        protection.closes_at_most_the_position,
-        lambda case: any(case.requested(o).reduce_only and _is_cut(case, o) for o in case.orders),
-    ),
-    Requirement(
-        "closing",
-        "a reduce-only order stays until the position is closed, even if it arrives before the position",
-        protection.stays_until_all_is_closed,
-        lambda case: any(case.requested(o).reduce_only and case.filled(o) for o in case.orders),
-    ),
-    Requirement(
-        "protection",
-        "a stop or target closes no more than its entry has filled",
-        protection.closes_at_most_its_entry,
-        lambda case: any(case.requested(o).protects and case.filled(o) for o in case.orders),
-    ),
-    Requirement(
-        "trigger",
-        "a stop or target trades at its trigger: at its distance from the entry's first fill, or at its price",
-        protection.trades_at_its_trigger,
-        lambda case: any(case.requested(o).trigger_distance and case.filled(o) for o in case.orders),
-    ),
-    Requirement(
-        "rest",
-        "once a stop or target trades, the rest of its entry is canceled",
-        protection.cancels_the_rest_of_the_entry,
-        protection.is_cut_short,
-    ),
-    Requirement(
-        "max_notional",
-        "a position is never worth more than max_notional of its entry",
-        protection.keeps_to_max_notional,
-        lambda case: any(case.requested(o).max_notional and _is_cut(case, o) for o in case.orders),
-    ),
-    Requirement(
-        "passed",
-        "an entry is not filled at a price where its own stop would close it at once",
-        protection.opens_nothing_beyond_its_stop,
-        protection.has_passed_a_stop,
-    ),
-    Requirement("restart", "no order is forgotten during a restart", _restart, lambda case: case.played.restarted),
-    Requirement("trade", "at least one order was filled", _traded),
-)
-
-
-def judge(played: Played, replies: Sequence[Reply]) -> list[Finding]:
-    """Check the answers against every requirement. If the sequencer would refuse a record, check only that requirement.
-
-    The script stops at such a record, so the other answers are incomplete.
-    """
-    case = Case(played, replies)
-    if breaches := list(_readable(case)):
-        return [
-            Finding(requirement.name, requirement.promise, "broken", breaches)
-            if requirement.check is _readable
-            else Finding(requirement.name, requirement.promise, "not shown", [])
-            for requirement in REQUIREMENTS
-        ]
+def judge(seen: Transcript) -> list[Finding]:
+    """Check every requirement. After an unreadable record the script stops, so then check only `readable`."""
     findings = []
-    for requirement in REQUIREMENTS:
-        breaches = list(requirement.check(case))
-        verdict: Literal["kept", "broken", "not shown"] = "kept" if requirement.shown(case) else "not shown"
-        findings.append(Finding(requirement.name, requirement.promise, "broken" if breaches else verdict, breaches))
+    for name, (check, shown_by) in REQUIREMENTS.items():
+        applies = check is _readable or not seen.unreadable
+        breaches = list(check(seen)) if applies else []
+        is_shown = seen.has_restarted if check is _restart else shown_by is None or any(map(shown_by, seen.orders))
+        verdict: Literal["kept", "not shown"] = "kept" if applies and is_shown else "not shown"
+        findings.append(Finding(name, check.__doc__ or "", "broken" if breaches else verdict, breaches))
     return findings
+
+
+def _requirement(name: str, shown_by: Callable[[Order], object] | None = None) -> Callable[[Check], Check]:
+    """Register a check. With `shown_by`, it counts as tested only if that is true of some order."""
+    return lambda check: REQUIREMENTS.setdefault(name, (check, shown_by))[0]
+
+
+# Records
+
+
+@_requirement("readable")
+def _readable(seen: Transcript) -> Iterator[Breach]:
+    """The sequencer accepts every record: schema, times, topic."""
+    yield from seen.unreadable
+
+
+@_requirement("place")
+def _in_one_partition(seen: Transcript) -> Iterator[Breach]:
+    """Every record's key is the book, and all its answers are in one partition."""
+    name = seen.book.name.encode()
+    for reply in seen.replies:
+        if reply.key != name:
+            yield reply.breach(f"the record's key is {reply.key!r}, not the book {name!r}")
+        elif (other := reply.record.partition) != seen.replies[0].record.partition:
+            yield reply.breach(f"partition {other}: the book's answers must be in one partition, to keep their order")
+
+
+@_requirement("address")
+def _matches_its_order(seen: Transcript) -> Iterator[Breach]:
+    """Book, order, instrument and side match a requested order."""
+    yield from seen.unmatched
+    for step in seen.steps:
+        request, answer = step.order.request, step.answer
+        if answer.book != request.book:
+            yield step.breach(f"book is {answer.book!r}, not the order's {request.book!r}")
+        if answer.key != request.instrument:
+            yield step.breach(f"key is {answer.key!r}, not the instrument {request.instrument!r}")
+        if isinstance(answer, OrderFilled) and answer.side != request.side:
+            yield step.breach(f"a {request.side} order was filled as a {answer.side}")
+
+
+@_requirement("ids")
+def _unique_ids(seen: Transcript) -> Iterator[Breach]:
+    """An id is repeated only with the same content."""
+    yield from seen.conflicts
+
+
+# Orders
+
+
+@_requirement("answer")
+def _answered(seen: Transcript) -> Iterator[Breach]:
+    """Every order is accepted, rejected or, if it came too late, expired."""
+    for order in seen.orders:
+        if order.scenario != RESTART and not order.steps:
+            yield order.breach("no answer: neither accepted nor rejected nor expired")
+
+
+@_requirement("acceptance")
+def _accepted_first(seen: Transcript) -> Iterator[Breach]:
+    """An order is accepted before it is filled."""
+    for order in seen.orders:
+        early = takewhile(lambda step: not isinstance(step.answer, OrderAccepted), order.steps)
+        if step := next((step for step in early if step.filled), None):
+            yield step.breach("filled before it was accepted")
+
+
+@_requirement("life")
+def _valid_transitions(seen: Transcript) -> Iterator[Breach]:
+    """An order is accepted once and ends once, with no answers after that."""
+    for step in seen.steps:
+        if (step.status, type(step.answer)) not in TRANSITIONS:
+            yield step.breach(f"{type(step.answer).__name__}, but the order is {step.status}")
+
+
+@_requirement("quantity")
+def _quantities(seen: Transcript) -> Iterator[Breach]:
+    """Fills sum to at most the quantity, and leaves_quantity is the rest."""
+    for step, fill in seen.fills:
+        quantity = step.order.request.quantity
+        if step.filled > quantity:
+            yield step.breach(f"{step.filled} filled, but only {quantity} ordered")
+        elif fill.leaves_quantity != subtract(quantity, step.filled):
+            yield step.breach(f"{step.filled} of {quantity} filled, but leaves_quantity is {fill.leaves_quantity}")
+
+
+def _was_canceled(order: Order) -> bool:
+    """Return whether a cancel was sent for an answered order, except in the restart scenario."""
+    return bool(order.cancel and order.steps and order.scenario != RESTART)
+
+
+@_requirement("end")
+def _ends(seen: Transcript) -> Iterator[Breach]:
+    """An order that must not rest ends."""
+    for order in filter(_was_canceled, seen.orders):
+        must_end = order.request.order_type == "market" or order.request.expires_at
+        if must_end and order.cancel and order.cancel.reason == OVERDUE:
+            yield order.breach("was still open long after it should have ended")
+
+
+@_requirement("cancel", _was_canceled)
+def _cancels(seen: Transcript) -> Iterator[Breach]:
+    """A cancel ends an order, unless a fill does."""
+    for order in filter(_was_canceled, seen.orders):
+        if not order.has_ended:
+            yield order.breach("a cancel was requested, but the order is neither canceled nor filled")
+
+
+def _is_unasked(step: Step) -> bool:
+    return step.order.cancel is None or step.reply.at < step.order.cancel.observed_at
+
+
+@_requirement("unasked", lambda order: order.request.order_type == "limit" and order.is_accepted)
+def _rests(seen: Transcript) -> Iterator[Breach]:
+    """A resting order is not canceled without a request."""
+    for step in filter(_is_unasked, seen.steps):
+        request = step.order.request
+        venue_may_cancel = request.order_type == "market" or request.reduce_only or request.expires_at
+        if isinstance(step.answer, OrderCanceled) and not venue_may_cancel:
+            yield step.breach("canceled without a request")
+
+
+def _was_sent_late(order: Order) -> bool:
+    return 0 < order.request.place_by < order.request.observed_at
+
+
+@_requirement("expiry", lambda order: order.request.expires_at and order.is_accepted)
+def _expiry(seen: Transcript) -> Iterator[Breach]:
+    """An order expires at its time, and is reported as expired."""
+    for step in (step for step in seen.steps if not _was_sent_late(step.order)):
+        answer, expires_at = step.answer, step.order.request.expires_at
+        if isinstance(answer, OrderExpired) and not expires_at:
+            yield step.breach("expired, but it is good till canceled")
+        elif isinstance(answer, OrderExpired) and answer.occurred_at < expires_at - MAX_CLOCK_SKEW_NS:
+            yield step.breach(f"expired {(expires_at - answer.occurred_at) / NS_PER_S:.1f} s before its time")
+        elif isinstance(answer, OrderCanceled) and expires_at and not step.order.cancel:
+            yield step.breach("canceled at its expiry: answer OrderExpired instead")
+
+
+@_requirement("late", lambda order: _was_sent_late(order) and order.steps)
+def _late(seen: Transcript) -> Iterator[Breach]:
+    """An order that arrives after its place_by expires without being placed."""
+    for step in seen.steps:
+        if _was_sent_late(step.order) and not isinstance(step.answer, OrderExpired):
+            kind = type(step.answer).__name__
+            yield step.breach(f"{kind}, but it arrived after its place_by: answer only OrderExpired")
+
+
+@_requirement("post-only", lambda order: order.request.post_only and order.has_ended)
+def _post_only(seen: Transcript) -> Iterator[Breach]:
+    """A post-only order that would trade on arrival is rejected."""
+    for step in seen.steps:
+        if step.order.request.post_only and isinstance(step.answer, OrderFilled | OrderCanceled):
+            yield step.breach("it is post-only and crosses the market: answer OrderRejected")
+
+
+# Positions
+
+
+@_requirement("reduce-only", lambda order: order.request.reduce_only and order.is_partly_filled)
+def _closes_at_most_the_position(seen: Transcript) -> Iterator[Breach]:
+    """A reduce-only order neither opens nor reverses a position."""
+    for step, _ in seen.fills:
+        request = step.order.request
+        if request.reduce_only and step.position * SIGN[request.side] > ZERO:
+            yield step.breach(f"a reduce-only {request.side} led to a position of {step.position}")
+
+
+@_requirement("closing", lambda order: order.request.reduce_only and order.filled)
+def _stays_until_all_is_closed(seen: Transcript) -> Iterator[Breach]:
+    """A reduce-only order stays until the position is closed, even if it arrives before the position."""
+    dropped: dict[Order, Step] = {}
+    for step in seen.steps:
+        request, answer = step.order.request, step.answer
+        if isinstance(answer, OrderFilled) and not request.reduce_only:
+            for order, end in dropped.items():
+                if order.request.side != request.side and request.observed_at <= order.request.observed_at:
+                    yield end.breach("ended before the entry that it should close was filled")
+        elif request.reduce_only and isinstance(answer, OrderCanceled | OrderRejected) and _is_unasked(step):
+            if step.position * SIGN[request.side] < ZERO:
+                yield step.breach(f"{type(answer).__name__} without a request left a position of {step.position} open")
+            elif not step.order.filled:
+                dropped[step.order] = step
+
+
+@_requirement("protection", lambda order: order.entry and order.filled)
+def _closes_at_most_its_entry(seen: Transcript) -> Iterator[Breach]:
+    """A stop or target closes no more than its entry has filled."""
+    open_by_entry: dict[Order, Decimal] = defaultdict(Decimal)
+    for step, fill in seen.fills:
+        entry = step.order.entry or step.order
+        held = open_by_entry[entry]
+        open_by_entry[entry] = (subtract if step.order.entry else add)(held, fill.quantity)
+        if step.order.entry and fill.quantity > held:
+            yield step.breach(f"closed {fill.quantity}, but only {held} of its entry was filled and still open")
+
+
+@_requirement("trigger", lambda order: order.request.trigger_distance and order.filled)
+def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
+    """A stop or target trades at its trigger: at its distance from the entry's first fill, or at its price."""
+    waiting: dict[Order, bool] = {}
+    for step in seen.steps:
+        order, answer = step.order, step.answer
+        if order.request.order_type in ("stop", "take_profit"):
+            waiting[order] = isinstance(answer, OrderAccepted)
+            if isinstance(answer, OrderFilled) and _passed(seen, order, answer.price) < ZERO:
+                yield step.breach(f"traded at {answer.price}, short of its trigger at {_trigger(order)}")
+        elif isinstance(answer, OrderFilled) and order.request.reduce_only:
+            for late in (each for each in waiting if waiting[each] and _passed(seen, each, answer.price) > ZERO):
+                text = f"had not traded when an exit filled at {answer.price}, beyond its trigger at {_trigger(late)}"
+                yield late.breach(text, step.reply)
+
+
+@_requirement("rest", lambda order: order.filled and order.entry and order.entry.filled < order.entry.request.quantity)
+def _cancels_the_rest_of_the_entry(seen: Transcript) -> Iterator[Breach]:
+    """Once a stop or target trades, the rest of its entry is canceled."""
+    traded_at: dict[Order, int] = {}
+    for step, fill in seen.fills:
+        if step.order.entry:
+            traded_at.setdefault(step.order.entry, fill.occurred_at)
+        elif fill.occurred_at > traded_at.get(step.order, fill.occurred_at) + CROSSING_NS:
+            yield step.breach("kept filling after its stop or target had traded")
+
+
+@_requirement("max_notional", lambda order: order.request.max_notional and order.is_partly_filled)
+def _keeps_to_max_notional(seen: Transcript) -> Iterator[Breach]:
+    """A position is never worth more than max_notional of its entry."""
+    for step, fill in seen.fills:
+        limit = step.order.request.max_notional
+        notional = multiply(multiply(step.filled, fill.price), seen.book.instruments[0].multiplier)
+        if limit is not None and notional > limit:
+            yield step.breach(f"{step.filled} at {fill.price} are worth {notional}, more than max_notional {limit}")
+
+
+def _stopped_entry(stop: Order) -> Order | None:
+    """Return the entry of a stop that has a fixed price."""
+    return stop.entry if stop.request.order_type == "stop" and stop.request.trigger_price is not None else None
+
+
+@_requirement("passed", lambda stop: (entry := _stopped_entry(stop)) and entry.has_ended and not entry.filled)
+def _opens_nothing_beyond_its_stop(seen: Transcript) -> Iterator[Breach]:
+    """An entry is not filled at a price where its own stop would close it at once."""
+    for step, fill in seen.fills:
+        for stop in seen.orders:
+            if _stopped_entry(stop) is step.order and _passed(seen, stop, fill.price) > ZERO:
+                yield step.breach(f"opened at {fill.price}, but its stop was at {stop.request.trigger_price}")
+
+
+def _trigger(order: Order) -> Decimal | None:
+    """Return the price at which a stop or target must trade; None if its entry has not filled."""
+    if order.entry and order.entry.first_price is None:
+        return None
+    if order.entry and order.entry.first_price is not None and order.request.trigger_distance is not None:
+        return (add if _waits_above(order) else subtract)(order.entry.first_price, order.request.trigger_distance)
+    return order.request.trigger_price
+
+
+def _waits_above(order: Order) -> bool:
+    return (order.request.order_type == "stop") == (order.request.side == "buy")
+
+
+def _passed(seen: Transcript, order: Order, price: Decimal) -> Decimal:
+    """Return how far a price is beyond an order's trigger: negative if short of it, 0 within the tolerance."""
+    if (trigger := _trigger(order)) is None:
+        return ZERO
+    beyond = subtract(price, trigger) if _waits_above(order) else subtract(trigger, price)
+    tolerance = add(multiply(price, SLIPPAGE), multiply(seen.book.instruments[0].tick_size, SLIPPAGE_TICKS))
+    return beyond if abs(beyond) > tolerance else ZERO
+
+
+# The whole script
+
+
+@_requirement("restart")
+def _restart(seen: Transcript) -> Iterator[Breach]:
+    """No order is forgotten during a restart."""
+    for order in seen.orders:
+        if order.scenario == RESTART and not order.has_ended:
+            state = f"it is still {order.status}" if order.steps else "it was never answered"
+            yield order.breach(f"was forgotten during the restart: {state}")
+
+
+@_requirement("trade")
+def _traded(seen: Transcript) -> Iterator[Breach]:
+    """At least one order was filled."""
+    if not seen.fills:
+        text = "no order was filled, so little was tested; check that --price and --quantity suit the venue"
+        yield Breach("", "", text)

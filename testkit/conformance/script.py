@@ -3,224 +3,209 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from decimal import Decimal
 
-from quorum.agents.common.money import ONE, divide
+from quorum.agents.common.money import plain
 from quorum.schemas.base import NS_PER_S, derived_id
-from quorum.schemas.book.book import Book
-from quorum.streams.kafka.settings import Kafka
-from quorum.testkit.conformance.played import Played, Reply
-from quorum.testkit.conformance.player import AWAY, FAR, LOTS, Player, Settings
+from quorum.testkit.conformance.player import AWAY, DISTANCE, FAR, LOTS, THIN, Player, Settings
 from quorum.testkit.conformance.requirements import RESTART
-from quorum.testkit.conformance.stage import QUOTE_EVERY_S, KafkaStage, Stage
+from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
+from quorum.testkit.conformance.transcript import Transcript
 
-EXPIRES_S = 5.0
-LATE_S = 30.0
+EXPIRES_S, LATE_S = 5, 30
 SETTLE_S = 2.0
 """How long to wait after the last answer for one that should not come."""
-MAX_NOTIONAL_SHARE = Decimal("0.7")
-"""Share of an entry's value that its max_notional allows."""
+Scenario = Callable[[Player], None]
+_SCENARIOS: dict[str, tuple[Scenario, Callable[[Player], bool]]] = {}
 
 
 def play(
-    kafka: Kafka,
-    book: Book,
+    stage: Stage,
     settings: Settings,
     restart: Callable[[], None] | None = None,
     on_scenario: Callable[[str], None] = lambda _: None,
-) -> tuple[Played, list[Reply]]:
-    """Play every scenario, and return the orders sent and the answers.
+) -> Transcript:
+    """Play every scenario, close the stage, and return the orders sent and the answers.
 
     The script ends early if the executor does not answer, or writes a record that the sequencer would refuse.
-
-    `restart` stops the executor and starts it again; None skips that scenario. `on_scenario` receives the name
-    of each scenario.
-    Raises KafkaError if the namespace is the live one or was used before.
+    `restart` stops the executor and starts it again; None skips that scenario. `on_scenario` receives each name.
     """
-    with KafkaStage(kafka, book) as stage:
-        return play_on(stage, book, settings, restart, on_scenario)
-
-
-def play_on(
-    stage: Stage,
-    book: Book,
-    settings: Settings,
-    restart: Callable[[], None] | None = None,
-    on_scenario: Callable[[str], None] = lambda _: None,
-) -> tuple[Played, list[Reply]]:
-    """Play every scenario on a stage."""
-    player = Player(stage, book, settings, on_scenario)
-    restarted = False
-    if _market(player) or player.is_refused():
-        for scenario in _SCENARIOS:
-            if not player.is_refused():
+    with closing(stage):
+        player, seen = Player(stage, settings, on_scenario), stage.seen
+        player.begin("market")
+        first = player.order("buy")
+        if player.until(lambda: first.steps, settings.start_s):
+            player.end()
+        elif not seen.unreadable:
+            return seen
+        for name, (scenario, applies) in _SCENARIOS.items():
+            if applies(player) and not seen.unreadable:
+                player.begin(name)
                 scenario(player)
-        if restart is not None and not player.is_refused():
+        if restart is not None and not seen.unreadable:
+            player.begin(RESTART)
             _restart(player, restart)
-            restarted = True
-        if player.is_refused():
+        if seen.unreadable:
             player.close()  # also closes the position, as far as it is known
         stage.run_market(SETTLE_S)
-    return Played(book, stage.sent, restarted=restarted), stage.replies
+    return seen
 
 
-# Orders
+def _scenario(name: str, applies: Callable[[Player], bool] = lambda _: True) -> Callable[[Scenario], Scenario]:
+    """Append a scenario to the script."""
+    return lambda scenario: _SCENARIOS.setdefault(name, (scenario, applies))[0]
 
 
-def _market(player: Player) -> bool:
-    player.begin("market")
-    order = player.order("buy")
-    if not player.until(lambda case: bool(case.replies_by_order[order]), player.settings.start_s):
-        return False
-    player.end()
-    return True
-
-
+@_scenario("duplicate")
 def _duplicates(player: Player) -> None:
     """Send one order three times at once, and again after it has ended."""
-    player.begin("duplicate")
     player.order("buy", times=3)
     player.end()
-    player.stage.deliver(player.stage.sent[-1].event)
+    player.stage.deliver(player.seen.sent[-1])
     player.stage.run_market(2 * QUOTE_EVERY_S)
 
 
+@_scenario("cancel")
 def _cancels(player: Player) -> None:
     """Cancel an open order twice; then a canceled, a filled and an unknown one."""
-    player.begin("cancel")
-    order = player.order("buy", order_type="limit", limit_price=player.at(FAR))
-    player.until(lambda case: bool(case.replies_by_order[order]))
+    order = player.limit(FAR)
+    player.until(lambda: order.steps)
     player.cancel(order, times=2)
     player.end()
-    filled = next(sent.event.id for sent in player.stage.sent if sent.scenario == "market")
-    player.cancel(order, filled, derived_id(player.stage.run, "nobody", 0))
+    player.cancel(order, player.seen.orders[0], derived_id(player.stage.run, "nobody", 0))
     player.stage.run_market(4 * QUOTE_EVERY_S)
 
 
+@_scenario("cancel race")
 def _cancel_races(player: Player) -> None:
     """Cancel an order that trades at once. Either may win the race, but the order must end only once."""
-    player.begin("cancel race")
-    for side in ("buy", "sell"):
-        player.cancel(player.order(side, reduce_only=side == "sell"))
+    player.cancel(player.order("buy"))
+    player.cancel(player.exit())
     player.end()
 
 
-def _expiry(player: Player) -> None:
-    player.begin("expiry")
-    expires_at = player.stage.now() + int(EXPIRES_S * NS_PER_S)
-    order = player.order("buy", order_type="limit", limit_price=player.at(FAR), expires_at=expires_at)
-    player.until(lambda case: case.has_ended(order), EXPIRES_S + player.settings.wait_s)
-
-
-def _late(player: Player) -> None:
-    """Send an entry after its `place_by`, as a desk does that was down while the market moved on."""
-    player.begin("late")
-    player.order("buy", place_by=player.stage.now() - int(LATE_S * NS_PER_S))
-    player.end()
-
-
-def _post_only(player: Player) -> None:
-    """Send a post-only order that would trade at once."""
-    player.begin("post-only")
-    order = player.order("buy", order_type="limit", limit_price=player.at(AWAY), post_only=True)
-    player.until(lambda case: case.has_ended(order))
-
-
-def _refusal(player: Player) -> None:
-    """Send an order below the smallest lot: the venue refuses it, and the executor has to report that."""
-    player.begin("too small")
-    player.order("buy", quantity=divide(player.instrument.lot_size, LOTS))
-    player.end()
-
-
-def _burst(player: Player) -> None:
-    player.begin("burst")
-    player.orders(("buy", "sell") * (player.settings.burst // 2))
-    player.end()
-
-
-# Positions
-
-
+@_scenario("triggers")
 def _triggers(player: Player) -> None:
     """Rest a stop, then send a stop and a take-profit whose triggers the market has passed: both trade at once."""
-    player.begin("triggers")
-    resting = player.order("sell", order_type="stop", trigger_price=player.at(FAR), reduce_only=True, role="stop")
-    player.until(lambda case: bool(case.replies_by_order[resting]))
+    resting = player.exit("stop", trigger_price=player.at(FAR))
+    player.until(lambda: resting.steps)
     player.cancel(resting)
-    player.order("sell", order_type="stop", trigger_price=player.at(AWAY), reduce_only=True, role="stop")
-    player.end()
-    below = player.at(divide(ONE, AWAY))
-    player.order("sell", order_type="take_profit", trigger_price=below, reduce_only=True, role="target")
+    for order_type, share in (("stop", AWAY), ("take_profit", 1 / AWAY)):
+        player.exit(order_type, trigger_price=player.at(share))
+        player.end()
+
+
+@_scenario("expiry")
+def _expiry(player: Player) -> None:
+    order = player.limit(FAR, expires_at=player.stage.now() + EXPIRES_S * NS_PER_S)
+    player.until(lambda: order.has_ended, EXPIRES_S + player.settings.wait_s)
+
+
+@_scenario("late")
+def _late(player: Player) -> None:
+    """Send an entry after its `place_by`, as a desk does that was down while the market moved on."""
+    player.order("buy", place_by=player.stage.now() - LATE_S * NS_PER_S)
     player.end()
 
 
+@_scenario("post-only")
+def _post_only(player: Player) -> None:
+    """Send a post-only order that would trade at once."""
+    order = player.limit(AWAY, post_only=True)
+    player.until(lambda: order.has_ended)
+
+
+@_scenario("too small")
+def _refusal(player: Player) -> None:
+    """Send an order below the smallest lot: the venue refuses it, and the executor has to report that."""
+    player.order("buy", quantity=player.instrument.lot_size / LOTS)
+    player.end()
+
+
+@_scenario("burst")
+def _burst(player: Player) -> None:
+    with player.batch():
+        for side in ("buy", "sell") * (player.settings.burst // 2):
+            player.order(side)
+    player.end()
+
+
+@_scenario("reduce-only")
 def _reduce_only(player: Player) -> None:
     """Close more than the position, then close again without a position."""
-    player.begin("reduce-only")
     player.order("buy")
     player.end()
-    for _ in range(2):
-        player.close()
+    player.close()
+    player.close()
 
 
+@_scenario("max_notional")
 def _max_notional(player: Player) -> None:
     """Send an entry that its max_notional keeps from filling completely."""
-    player.begin("max_notional")
-    player.enter(worth=MAX_NOTIONAL_SHARE)
+    player.enter(worth=Decimal("0.7"))
     player.end_entries()
     player.close()
 
 
+@_scenario("passed stop")
 def _passed_stop(player: Player) -> None:
     """Send an entry whose stop the market has already passed."""
-    player.begin("passed stop")
     player.enter(stop_price=player.at(AWAY))
     player.end_entries()
     player.close()
 
 
-def _protection(player: Player) -> None:
-    """Move the market down to a stop, up to a target, and down to a stop while the entry is still filling."""
-    for scenario, direction in (("stop", -1), ("target", 1)):
-        player.begin(scenario)
-        entry = player.enter()
-        player.make_market(AWAY)  # so that the entry does not fill at the price of its request
-        player.end_entries()
-        player.reach(entry, direction)
-        if not player.moves:
-            return
-    player.begin("stop while filling")
-    player.make_market(is_thin=True)
+@_scenario("stop")
+def _stop(player: Player, direction: int = -1) -> None:
+    """Move the market down to a stop, or up to a target."""
+    entry = player.enter()
+    player.make_market(AWAY)  # so that the entry does not fill at the price of its request
+    player.end_entries()
+    player.reach(entry, direction)
+
+
+_scenario("target", lambda player: player.follows_quotes)(lambda player: _stop(player, 1))
+
+
+@_scenario("stop while filling", lambda player: player.follows_quotes)
+def _stop_while_filling(player: Player) -> None:
+    player.make_market(size=THIN)
     entry = player.enter(times=3)
-    player.until_filled(entry)
+    player.until(lambda: entry.filled)
     player.reach(entry, -1)
 
 
+@_scenario("moved stop", lambda player: player.seen.book.exits.is_on)
 def _moved_stop(player: Player) -> None:
-    """Tighten a stop, close half of the position, and move the market to the new stop. Only for books with `exits`."""
-    if not player.has_exits:
-        return
-    player.begin("moved stop")
+    """Tighten a stop, cancel the old one once the new one is accepted, close half, and move the market to the stop."""
     entry = player.enter(times=2, stop_price=player.at(FAR))
     player.end_entries()
-    if player.case().fills(entry):
-        player.move_stop(entry)
-        player.order("sell", reduce_only=True, exit_kind="partial_take_profit")
+    if entry.first_price is not None:
+        old = next(each.request for each in player.seen.orders if each.entry is entry)
+        terms = {"quantity": old.quantity, "protects": old.protects, "replaces": old.id, "exit_kind": "trailing_stop"}
+        new = player.exit("stop", trigger_price=plain(entry.first_price - player.at(DISTANCE)), **terms)
+        if player.until(lambda: new.steps) and not new.has_ended:
+            player.cancel(old.id, reason="the stop has moved")
+        player.exit(exit_kind="partial_take_profit")
         player.end_entries()
     player.reach(entry, -1)
 
 
+@_scenario("early exit")
 def _early_exits(player: Player) -> None:
-    """Cancel an entry and close what it fills, once before its first fill and once after it."""
-    player.begin("early exit")
-    player.enter(exits_early=True)
+    """Cancel an entry and close what it fills, as a desk that changes its mind: before its first fill, and after."""
+    with player.batch():
+        player.cancel(player.enter())
+        player.exit()
     player.end_entries()
     player.close()
-    player.make_market(is_thin=True)
+    player.make_market(size=THIN)
     entry = player.enter()
-    player.until_filled(entry)
-    player.exit_early(entry)
+    player.until(lambda: entry.filled)
+    with player.batch():
+        player.cancel(entry)
+        player.exit()
     player.end_entries()
     player.make_market()
     player.close()
@@ -231,39 +216,20 @@ def _restart(player: Player, restart: Callable[[], None]) -> None:
 
     Ended orders and one resting order are delivered again. The executor has to remember the others by itself.
     """
-    earlier = list(player.stage.sent)
-    player.begin(RESTART)
-    entry = player.enter()
+    earlier, entry = list(player.seen.sent), player.enter()
     player.end_entries()
-    resting = [player.order("buy", order_type="limit", limit_price=player.at(FAR)) for _ in range(2)]
-    player.until(lambda case: bool(case.replies_by_order[resting[1]]))
-    again = player.stage.sent[-1]
-    player.orders(("buy", "buy", "buy"))
+    resting = player.limit(FAR), player.limit(FAR)
+    player.until(lambda: resting[1].steps)
+    with player.batch():
+        for _ in range(3):
+            player.order("buy")
     player.stage.run_market(QUOTE_EVERY_S)
     restart()
-    for sent in (*earlier, again):
-        player.stage.deliver(sent.event)
+    player.seen.has_restarted = True
+    for request in (*earlier, resting[1].request):
+        player.stage.deliver(request)
     player.cancel(*resting)
     player.end_entries(player.settings.start_s)
-    if player.moves:
+    if player.follows_quotes:
         player.reach(entry, -1)
     player.close()
-
-
-_SCENARIOS: tuple[Callable[[Player], None], ...] = (
-    _duplicates,
-    _cancels,
-    _cancel_races,
-    _triggers,
-    _expiry,
-    _late,
-    _post_only,
-    _refusal,
-    _burst,
-    _reduce_only,
-    _max_notional,
-    _passed_stop,
-    _protection,
-    _moved_stop,
-    _early_exits,
-)

@@ -9,8 +9,7 @@ from __future__ import annotations
 import secrets
 import time
 from abc import ABC, abstractmethod
-from types import TracebackType
-from typing import Any, Self, cast
+from typing import Any, cast
 
 import msgspec
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
@@ -43,7 +42,7 @@ from quorum.streams.kafka.wire import (
     pack,
 )
 from quorum.streams.ops.changes import change_request
-from quorum.testkit.conformance.played import Reply, Sent, read_reply
+from quorum.testkit.conformance.transcript import Reply, Transcript
 
 QUOTE_EVERY_S = 0.2
 _FRESH = (ORDERS, *FILL_TOPICS, JOURNAL)
@@ -53,11 +52,9 @@ class Stage(ABC):
     """Sends orders for a book's first instrument to the book's executor, and collects the answers."""
 
     def __init__(self, book: Book) -> None:
-        """Choose an id for this run."""
         self.run = secrets.token_hex(8)
         """Id of this run. It keeps client order ids unique, since a venue remembers those of earlier runs."""
-        self.sent: list[Sent] = []
-        self.replies: list[Reply] = []
+        self.seen = Transcript(book)
         self.price = self.size = ZERO
         """Price and size of the market, on both sides. Set them before the first quote."""
         self._book, self._instrument = book, book.instruments[0].id
@@ -65,10 +62,10 @@ class Stage(ABC):
 
     def next_id(self, ahead: int = 0) -> str:
         """Return the id of the next request, or of the one `ahead` places after it."""
-        return derived_id(self.run, "order", len(self.sent) + ahead)
+        return derived_id(self.run, "order", len(self.seen.sent) + ahead)
 
-    def send(self, scenario: str, kind: type[OrderRequested | CancelRequested], **fields: Any) -> str:  # noqa: ANN401
-        """Send a new request, caused by the newest journal entry, and return its id."""
+    def send(self, scenario: str, kind: type[OrderRequested | CancelRequested], times: int, **fields: Any) -> None:  # noqa: ANN401
+        """Send a new request `times` over. Its cause is the newest journal entry."""
         now = self.now()
         event = kind(
             id=self.next_id(),
@@ -81,9 +78,12 @@ class Stage(ABC):
             cause=market_id(self._instrument, "quote", self._quotes),
             **fields,
         )
-        self.sent.append(Sent(event, scenario, now))
-        self.deliver(event)
-        return event.id
+        self.seen.add(event, scenario)
+        for _ in range(times):
+            self.deliver(event)
+
+    def close(self) -> None:  # noqa: B027 - a stage in memory holds nothing
+        """Release what the stage holds."""
 
     @abstractmethod
     def now(self) -> int:
@@ -107,29 +107,22 @@ class Stage(ABC):
 
 
 class KafkaStage(Stage):
-    """A stage on the topics of an unused namespace. Use it in a `with` statement."""
+    """A stage on the topics of an unused namespace."""
 
     def __init__(self, kafka: Kafka, book: Book) -> None:
-        """Check the namespace. Raises KafkaError if it is the live one or was used before."""
+        """Start the book. Raises KafkaError if the namespace is the live one or was used before."""
         _check_fresh(kafka)
         super().__init__(book)
         self._kafka, self._partition = kafka, partition_of(book.name)
         self._producer = Producer(kafka.producer())
         self._consumer = Consumer(kafka.consumer("conformance"))
         self._topics = {kafka.name(topic): topic for topic in FILL_TOPICS}
-
-    def __enter__(self) -> Self:
-        """Start the book with its first journal entry and the desk's answer, and read the fills from the beginning."""
         request = self._journal(change_request(self._book, "conformance"))
         for answer in RunningBook(self._book.name, runtime=live(self._book.code)).process([request]):
             self._produce(BOOKS, answer, partition=self._partition)
         self._consumer.assign([TopicPartition(name, n, 0) for name in self._topics for n in range(PARTITIONS)])
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        """Close the consumer."""
+    def close(self) -> None:
         self._consumer.close()
 
     def now(self) -> int:
@@ -146,8 +139,7 @@ class KafkaStage(Stage):
     def quote(self) -> None:
         """Publish a quote as an input and as the next journal entry."""
         self._quotes += 1
-        now = time.time_ns()
-        price, size = float(self.price), float(self.size)
+        now, price, size = time.time_ns(), float(self.price), float(self.size)
         quote = QuoteTicked(
             id=market_id(self._instrument, "quote", self._quotes),
             key=self._instrument,
@@ -175,7 +167,7 @@ class KafkaStage(Stage):
 
     def report(self) -> None:
         report_id = derived_id(self.run, PROGRESS, self._seq)
-        progress = processed(report_id, self._book.name, self._seq, time.time_ns(), orders=len(self.sent))
+        progress = processed(report_id, self._book.name, self._seq, time.time_ns(), orders=len(self.seen.sent))
         self._produce(PROGRESS, progress, partition=self._partition)
         if self._producer.flush(CONFIRM_S):
             raise KafkaError(f"Kafka at {self._kafka.bootstrap} does not accept orders; check the broker")
@@ -189,14 +181,14 @@ class KafkaStage(Stage):
             while (wait_s := next_quote_at - time.monotonic()) > 0:
                 message = self._consumer.poll(wait_s)
                 if message is not None:
-                    self.replies.append(self._read(message))
+                    self.seen.read(self._read(message))
 
     def _read(self, message: Message) -> Reply:
         if (error := message.error()) is not None:
             raise KafkaError(f"{message.topic()} cannot be read: {error.str()}")
         partition, offset = cast("int", message.partition()), cast("int", message.offset())
         record = Record(self._topics[message.topic() or ""], partition, offset, message.timestamp()[1], message.value())
-        return read_reply(self._book, record, message.key() or b"", time.time_ns())
+        return Reply(record, message.key() or b"", time.time_ns())
 
 
 def _check_fresh(kafka: Kafka) -> None:

@@ -65,7 +65,7 @@ def test_findings_name_the_broken_requirement_order_and_record(
     kind: type[Honest], texts: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "200")
-    findings = judge(*played_to(kind()))
+    findings = judge(played_to(kind()))
     print_findings(findings)
     out = capsys.readouterr().out
     assert all(finding.requirement in out and finding.promise in out for finding in findings)

@@ -26,6 +26,7 @@ from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.requirements import judge
 from quorum.testkit.conformance.script import play
+from quorum.testkit.conformance.stage import KafkaStage
 from tests.integration.session import ROOT, write_live_book
 from tests.integration.venues import as_desk
 from tests.patience import PATIENCE_S
@@ -144,7 +145,7 @@ example.Executor("kit").run()
 
     try:
         start()
-        found = judge(*play(kafka, load_book(book), settings, restart))
+        found = judge(play(KafkaStage(kafka, load_book(book)), settings, restart))
     finally:
         running[-1].kill()
         running[-1].communicate()
@@ -168,20 +169,19 @@ example.Executor("kit").run()
     environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}
     with subprocess.Popen([sys.executable, "-c", floats], cwd=ROOT, env=environment) as executor:
         try:
-            played, replies = play(kafka, load_book(book), Settings(price=Decimal(100)), lambda: None)
+            seen = play(KafkaStage(kafka, load_book(book)), Settings(price=Decimal(100)), lambda: None)
         finally:
             executor.kill()
-    refused = next(reply for reply in replies if reply.refused)
-    assert refused.refused.startswith("OrderFilled.price")
-    assert {sent.scenario for sent in played.sent} == {"market"}
-    assert {finding.requirement for finding in judge(played, replies) if finding.verdict == "broken"} == {"readable"}
+    assert seen.unreadable[0].text.startswith("OrderFilled.price")
+    assert {order.scenario for order in seen.orders} == {"market"}
+    assert {finding.requirement for finding in judge(seen) if finding.verdict == "broken"} == {"readable"}
 
 
 @pytest.mark.nightly
 def test_a_silent_executor_ends_the_conformance_run_early(kafka: Kafka, book: Path) -> None:
-    played, replies = play(kafka, load_book(book), Settings(price=Decimal(100), start_s=0.5))
-    assert len(played.sent) == 1
-    assert {finding.requirement for finding in judge(played, replies) if finding.verdict == "broken"} == {
+    seen = play(KafkaStage(kafka, load_book(book)), Settings(price=Decimal(100), start_s=0.5))
+    assert len(seen.sent) == 1
+    assert {finding.requirement for finding in judge(seen) if finding.verdict == "broken"} == {
         "answer",
         "trade",
     }
@@ -189,8 +189,8 @@ def test_a_silent_executor_ends_the_conformance_run_early(kafka: Kafka, book: Pa
 
 def test_refuses_to_run_on_used_or_live_topics(kafka: Kafka, book: Path) -> None:
     settings = Settings(price=Decimal(100), start_s=0.1)
-    play(kafka, load_book(book), settings)
+    play(KafkaStage(kafka, load_book(book)), settings)
     with pytest.raises(KafkaError, match="already contains records; choose another QUORUM_KAFKA_NAMESPACE"):
-        play(kafka, load_book(book), settings)
+        play(KafkaStage(kafka, load_book(book)), settings)
     with pytest.raises(KafkaError, match="never sent to live topics"):
-        play(Kafka(bootstrap=kafka.bootstrap), load_book(book), settings)
+        play(KafkaStage(Kafka(bootstrap=kafka.bootstrap), load_book(book)), settings)

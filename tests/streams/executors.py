@@ -11,6 +11,7 @@ import msgspec
 
 from quorum.agents.common.money import floor_to_step, plain
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -23,10 +24,10 @@ from quorum.schemas.events.execution import (
     OrderRequested,
 )
 from quorum.streams.kafka.letters import Record
-from quorum.testkit.conformance.played import Played, Reply, read_reply
 from quorum.testkit.conformance.player import Settings
-from quorum.testkit.conformance.script import play_on
+from quorum.testkit.conformance.script import play
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
+from quorum.testkit.conformance.transcript import Reply, Transcript
 from tests.replay.market import book_of
 
 BOOK = msgspec.structs.replace(book_of(instruments=1), name="kit")
@@ -192,8 +193,8 @@ class Honest:
 class MemoryStage(Stage):
     """Runs the script against an executor in memory; time advances with the quotes."""
 
-    def __init__(self, executor: Honest) -> None:
-        super().__init__(BOOK)
+    def __init__(self, executor: Honest, book: Book = BOOK) -> None:
+        super().__init__(book)
         self.executor = executor
 
     def now(self) -> int:
@@ -212,14 +213,14 @@ class MemoryStage(Stage):
         for _ in range(round(seconds / QUOTE_EVERY_S)):
             self.quote()
             self.executor.now += int(QUOTE_EVERY_S * NS_PER_S)
-            for key, value, partition in self.executor.out[len(self.replies) :]:
-                record = Record("paper-fills", partition, len(self.replies), self.now() // 1_000_000, value)
-                self.replies.append(read_reply(BOOK, record, key, self.now()))
+            for key, value, partition in self.executor.out[len(self.seen.replies) :]:
+                record = Record("paper-fills", partition, len(self.seen.replies), self.now() // 1_000_000, value)
+                self.seen.read(Reply(record, key, self.now()))
 
 
-def played_to(executor: Honest) -> tuple[Played, list[Reply]]:
+def played_to(executor: Honest) -> Transcript:
     """Run the whole script against an executor."""
-    return play_on(MemoryStage(executor), BOOK, SETTINGS, executor.restart)
+    return play(MemoryStage(executor), SETTINGS, executor.restart)
 
 
 # Executors that each break a rule

@@ -10,13 +10,15 @@ import pytest
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import OrderRequested
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.requirements import REQUIREMENTS, judge
-from quorum.testkit.conformance.script import play_on
+from quorum.testkit.conformance.script import play
 from tests.streams.executors import (
     BOOK,
     BROKEN,
+    SETTINGS,
     Ahead,
     CancelsWhatIsFilled,
     Honest,
@@ -28,11 +30,11 @@ from tests.streams.executors import (
 
 
 def verdicts(executor: Honest) -> dict[str, str]:
-    return {finding.requirement: finding.verdict for finding in judge(*played_to(executor))}
+    return {finding.requirement: finding.verdict for finding in judge(played_to(executor))}
 
 
 def test_an_honest_executor_passes_every_requirement() -> None:
-    assert verdicts(Honest()) == {requirement.name: "kept" for requirement in REQUIREMENTS}
+    assert verdicts(Honest()) == dict.fromkeys(REQUIREMENTS, "kept")
 
 
 @pytest.mark.slow
@@ -49,29 +51,26 @@ class UnreadableFromTheStart(Honest):
 @pytest.mark.parametrize("kind", [Unreadable, Ahead, UnreadableFromTheStart])
 def test_an_unreadable_record_ends_the_run_without_open_orders(kind: type[Honest]) -> None:
     executor = kind()
-    completed, replies = play_on(MemoryStage(executor), BOOK, Settings(price=Decimal(100)), executor.restart)
-    refused = next(reply for reply in replies if reply.refused)
+    seen = play(MemoryStage(executor), Settings(price=Decimal(100)), executor.restart)
+    refused = next(reply for reply in seen.replies if reply.record.place == seen.unreadable[0].position)
     assert executor.now - refused.at < 5 * NS_PER_S
     assert executor.position == 0
     assert not executor.open
-    assert not completed.restarted
-    assert judge(completed, replies)[0].breaches[0].text == refused.refused
+    assert not seen.has_restarted
+    assert judge(seen)[0].breaches == seen.unreadable
 
 
 def test_every_requirement_catches_a_broken_executor() -> None:
-    assert set().union(*BROKEN.values()) == {requirement.name for requirement in REQUIREMENTS}
+    assert set().union(*BROKEN.values()) == REQUIREMENTS.keys()
 
 
 def test_repeated_answers_with_new_timestamps_count_once() -> None:
-    played, replies = played_to(Honest())
-    later = [
-        msgspec.structs.replace(
-            reply, answer=msgspec.structs.replace(reply.answer, observed_at=reply.at, occurred_at=reply.at)
-        )
-        for reply in replies
-        if reply.answer is not None
-    ]
-    assert {finding.verdict for finding in judge(played, replies + later)} == {"kept"}
+    seen = played_to(Honest())
+    for step in list(seen.steps):
+        reply = step.reply
+        later = encode(msgspec.structs.replace(step.answer, observed_at=reply.at, occurred_at=reply.at))
+        seen.read(reply._replace(record=msgspec.structs.replace(reply.record, value=later, event=None)))
+    assert {finding.verdict for finding in judge(seen)} == {"kept"}
 
 
 def test_allows_a_fill_that_crosses_a_cancel() -> None:
@@ -100,17 +99,16 @@ def test_a_venue_with_its_own_prices_breaks_no_requirement() -> None:
 
 
 def test_reports_requirements_that_the_run_did_not_show() -> None:
-    played, replies = played_to(Honest())
-    findings = judge(msgspec.structs.replace(played, restarted=False), replies)
+    findings = judge(play(MemoryStage(Honest()), SETTINGS))
     assert {finding.requirement for finding in findings if finding.verdict == "not shown"} == {"restart"}
     shown = {requirement for requirement, verdict in verdicts(Idle()).items() if verdict != "not shown"}
-    assert {requirement.name for requirement in REQUIREMENTS} - shown == set(
+    assert REQUIREMENTS.keys() - shown == set(
         "unasked expiry reduce-only closing protection trigger rest max_notional".split()
     )
 
 
 def test_a_breach_names_its_order_scenario_and_record() -> None:
-    findings = judge(*played_to(CancelsWhatIsFilled()))
+    findings = judge(played_to(CancelsWhatIsFilled()))
     (breach,) = [breach for finding in findings for breach in finding.breaches]
     assert breach.scenario == "market"
     assert breach.text == "OrderCanceled, but the order is filled"
@@ -126,5 +124,5 @@ class KeepsTheOldTrigger(Honest):
 @pytest.mark.parametrize(("kind", "broken"), [(Honest, set()), (KeepsTheOldTrigger, {"trigger"})])
 def test_a_book_with_exits_also_moves_a_stop(kind: type[Honest], broken: set[str]) -> None:
     executor, book = kind(), msgspec.structs.replace(BOOK, exits=ExitSettings(trail_atr=1.0))
-    findings = judge(*play_on(MemoryStage(executor), book, Settings(price=Decimal(100)), executor.restart))
+    findings = judge(play(MemoryStage(executor, book), Settings(price=Decimal(100)), executor.restart))
     assert {finding.requirement for finding in findings if finding.verdict != "kept"} == broken

@@ -1,4 +1,4 @@
-"""The test venue's books: orders, balances, positions, and a ledger with one entry for every change of a balance."""
+"""The test venue's records: orders, balances, positions, and a ledger with one entry for every change of a balance."""
 
 from __future__ import annotations
 
@@ -40,6 +40,14 @@ class Order:
     @property
     def left(self) -> Decimal:
         return self.placement.quantity - self.filled
+
+    @property
+    def average_price(self) -> Decimal:
+        return self.cost / (self.filled or 1)
+
+    @property
+    def awaits_trigger(self) -> bool:
+        return self.placement.trigger_price is not None and not self.triggered
 
     def report(self) -> OrderReport:
         return OrderReport(

@@ -8,69 +8,77 @@ import base64
 import json
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from typing import Any, TypeVar
+from functools import partial
+from typing import ClassVar, TypeVar
 from uuid import UUID
 
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import OrderType, Side
+from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, TradeReport
-from quorum.testkit.venue.account import ZERO, Order
-from quorum.testkit.venue.candles import candles
-from quorum.testkit.venue.engine import RejectedError, Rule
-from quorum.testkit.venue.faults import Symptom
-from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route
+from quorum.testkit.venue.account import Order
+from quorum.testkit.venue.engine import fee_rates
+from quorum.testkit.venue.server import SIDES, Dialect, Request, ResponseError, Route, Row
+from quorum.testkit.venue.tape import candles
 
 T = TypeVar("T")
 PAGE = 100
 EPOCH = datetime.fromtimestamp(0, UTC)
 KEY = Ed25519PrivateKey.from_private_bytes(b"the test venue's public test key")
-SIDES: dict[str, Side] = {"BUY": "buy", "SELL": "sell"}
 TYPES: dict[str, OrderType] = {
     "market_market_ioc": "market",
     "sor_limit_ioc": "limit",
     "limit_limit_gtc": "limit",
     "stop_limit_stop_limit_gtc": "stop",
 }
-FAILURES: dict[Rule | Symptom, tuple[str, str]] = {
-    "symbol": ("INVALID_PRODUCT_ID", "INVALID_PRODUCT_ID"),
-    "lot": ("INVALID_SIZE_PRECISION", "INVALID_SIZE_PRECISION"),
-    "tick": ("INVALID_PRICE_PRECISION", "INVALID_PRICE_PRECISION"),
-    "notional": ("UNKNOWN_FAILURE_REASON", "INVALID_QUOTE_SIZE_TOO_SMALL"),
-    "would_trigger": ("UNKNOWN_FAILURE_REASON", "STOP_PRICE_ABOVE_LAST_TRADE_PRICE"),
-    "would_take": ("INVALID_LIMIT_PRICE_POST_ONLY", "INVALID_LIMIT_PRICE_POST_ONLY"),
-    "funds": ("INSUFFICIENT_FUND", "INSUFFICIENT_FUND"),
-}
 MINUTES = {"ONE_MINUTE": 1, "FIVE_MINUTE": 5, "FIFTEEN_MINUTE": 15, "ONE_HOUR": 60, "ONE_DAY": 1440}
-OUTAGES = {"error": (500, "INTERNAL"), "rate_limit": (429, "rate_limit_exceeded"), "maintenance": (503, "UNAVAILABLE")}
+
+
+def _error(status: int, code: str, text: str = "try again later") -> ResponseError:
+    return ResponseError(status, {"error": code, "error_details": text, "message": text})
+
+
+def _failure(preview: str, error: str = "") -> ResponseError:
+    reasons = {"error": error or preview, "preview_failure_reason": f"PREVIEW_{preview}"}
+    return ResponseError(200, {"success": False, "error_response": reasons | {"message": "", "error_details": ""}})
 
 
 class Coinbase(Dialect):
     """A portfolio with an Ed25519 key. Each request carries a JWT that names its method and path."""
 
     secret = base64.b64encode(KEY.private_bytes_raw() + KEY.public_key().public_bytes_raw()).decode()
+    ERRORS: ClassVar = {
+        "symbol": _failure("INVALID_PRODUCT_ID"),
+        "lot": _failure("INVALID_SIZE_PRECISION"),
+        "tick": _failure("INVALID_PRICE_PRECISION"),
+        "notional": _failure("INVALID_QUOTE_SIZE_TOO_SMALL", "UNKNOWN_FAILURE_REASON"),
+        "would_trigger": _failure("STOP_PRICE_ABOVE_LAST_TRADE_PRICE", "UNKNOWN_FAILURE_REASON"),
+        "would_take": _failure("INVALID_LIMIT_PRICE_POST_ONLY"),
+        "funds": _failure("INSUFFICIENT_FUND"),
+        "error": _error(500, "INTERNAL"),
+        "rate_limit": _error(429, "rate_limit_exceeded"),
+        "maintenance": _error(503, "UNAVAILABLE"),
+    }
 
     def routes(self) -> dict[str, Route]:
         routes: dict[str, Route] = {
             "GET /market/products": ("public", self._products),
             "GET /market/product_book": ("public", self._book),
-            **{f"GET /market/products/{_product(each)}/ticker": ("public", self._ticker) for each in self._markets},
-            **{f"GET /market/products/{_product(each)}/candles": ("public", self._candles) for each in self._markets},
             "GET /key_permissions": ("account", self._key),
             "GET /transaction_summary": ("account", self._fees),
             "GET /accounts": ("account", self._accounts),
             "POST /orders": ("place", self._create),
-            "POST /orders/batch_cancel": (
-                "cancel",
-                lambda it: {"results": [*map(self._cancel, it.params["order_ids"])]},
-            ),
+            "POST /orders/batch_cancel": ("cancel", lambda it: {"results": [*map(self._cancel, it["order_ids"])]}),
             "GET /orders/historical/batch": ("orders", self._orders),
             "GET /orders/historical/fills": ("trades", self._fills),
             "GET /orders/historical/*": ("orders", self._order),
         }
-        codes = sorted({code for each in self._markets for code in (each.base, each.quote)})
+        for name in self.engine.markets:
+            routes[f"GET /market/products/{self.symbol(name)}/ticker"] = "public", partial(self._ticker, name)
+            routes[f"GET /market/products/{self.symbol(name)}/candles"] = "public", partial(self._candles, name)
+        codes = self.currencies()
         return {
             **{name.replace(" ", " /api/v3/brokerage"): route for name, route in routes.items()},
             "GET /v2/time": ("public", lambda _: {"data": {"epoch": self.engine.now() // NS_PER_S}}),
@@ -98,34 +106,20 @@ class Coinbase(Dialect):
         if not is_valid:
             raise ResponseError(401, "Unauthorized")
 
-    def refusal(self, why: Rule | Symptom) -> Response:
-        if why in OUTAGES:
-            return _error(*OUTAGES[why], "try again later").response
-        error, preview = FAILURES[why]
-        details = {"error": error, "message": "", "error_details": "", "preview_failure_reason": f"PREVIEW_{preview}"}
-        return Response(200, {"success": False, "error_response": details})
+    def malformed(self, what: str) -> ResponseError:
+        return _error(400, "INVALID_ARGUMENT", what)
 
-    def malformed(self, what: str) -> Response:
-        return _error(400, "INVALID_ARGUMENT", what).response
+    def symbols(self, market: Market) -> tuple[str, ...]:
+        return (f"{market.base}-{market.quote}",)
 
-    @property
-    def _markets(self) -> list[Market]:
-        return list(self.engine.markets.values())
-
-    def _market(self, product: str) -> Market:
-        for market in self._markets:
-            if _product(market) == product:
-                return market
-        raise RejectedError("symbol")
-
-    def _selected(self, params: dict[str, Any]) -> list[str]:
+    def _selected(self, params: Row) -> list[str]:
         product = params.get("product_ids") or params.get("product_id")
-        return [each.instrument for each in self._markets if product in (None, _product(each))]
+        return [name for name in self.engine.markets if product in (None, self.symbol(name))]
 
-    def _products(self, request: Request) -> object:
+    def _products(self, params: Row) -> object:
         products = [
             {
-                "product_id": _product(market),
+                "product_id": self.symbols(market)[0],
                 "product_type": "SPOT",
                 "base_currency_id": market.base,
                 "quote_currency_id": market.quote,
@@ -137,48 +131,45 @@ class Coinbase(Dialect):
                 "status": "online",
                 "trading_disabled": False,
             }
-            for market in self._markets
-            if request.params.get("product_type", "SPOT") == "SPOT"
+            for market in self.engine.markets.values()
+            if params.get("product_type", "SPOT") == "SPOT"
         ]
         return {"products": products, "num_products": len(products)}
 
-    def _book(self, request: Request) -> object:
-        product = request.params["product_id"]
-        quote = self.engine.quotes[self._market(product).instrument]
+    def _book(self, params: Row) -> object:
+        product = params["product_id"]
+        quote = self.engine.quotes[self.market(product).instrument]
         sides = {"bids": [{"price": quote.bid, "size": "1"}], "asks": [{"price": quote.ask, "size": "1"}]}
         return {"pricebook": {"product_id": product, "time": _iso(self.engine.now()), **sides}}
 
-    def _ticker(self, request: Request) -> object:
-        product, params = request.path.split("/")[-2], request.params
-        name = self._market(product).instrument
+    def _ticker(self, name: str, params: Row) -> object:
         start_s, end_s = float(params.get("start", 0)), float(params.get("end", "inf"))
         prints = [each for each in reversed(self.engine.tape[name]) if start_s <= each.at // NS_PER_S <= end_s]
-        common, quote = {"product_id": product, "side": "SELL"}, self.engine.quotes[name]
+        common, quote = {"product_id": self.symbol(name), "side": "SELL"}, self.engine.quotes[name]
         trades = [
             {"trade_id": str(each.number), "price": each.price, "size": each.quantity, "time": _iso(each.at), **common}
             for each in prints[: int(params.get("limit", PAGE))]
         ]
         return {"trades": trades, "best_bid": quote.bid, "best_ask": quote.ask}
 
-    def _candles(self, request: Request) -> object:
-        market, params = self._market(request.path.split("/")[-2]), request.params
+    def _candles(self, name: str, params: Row) -> object:
         names = ("start", "open", "high", "low", "close", "volume")
         rows = [
             dict(zip(names, (str(bar.start_s), *bar.prices, bar.volume), strict=True))
-            for bar in candles(self.engine.tape[market.instrument], MINUTES[params["granularity"]] * 60)
+            for bar in candles(self.engine.tape[name], MINUTES[params["granularity"]] * 60)
             if int(params["start"]) <= bar.start_s <= int(params["end"])
         ]
         return {"candles": rows[::-1]}
 
-    def _key(self, _: Request) -> object:
+    def _key(self, _: Row) -> object:
         return {"can_view": True, "can_trade": True, "can_transfer": self.engine.can_withdraw}
 
-    def _fees(self, _: Request) -> object:
-        rates = {"maker_fee_rate": self._markets[0].maker_bps, "taker_fee_rate": self._markets[0].taker_bps}
-        return {"fee_tier": {name: (bps or ZERO) / 10_000 for name, bps in rates.items()}}
+    def _fees(self, _: Row) -> object:
+        rates = fee_rates(next(iter(self.engine.markets.values())))
+        return {"fee_tier": {f"{role}_fee_rate": rate for role, rate in rates.items()}}
 
-    def _accounts(self, request: Request) -> object:
-        page, cursor = _page(request.params, list(self.engine.account.balances.items()))
+    def _accounts(self, params: Row) -> object:
+        page, cursor = _page(params, list(self.engine.account.balances.items()))
         accounts = [
             {
                 "currency": code,
@@ -190,19 +181,18 @@ class Coinbase(Dialect):
         ]
         return {"accounts": accounts, "has_next": bool(cursor), "cursor": cursor}
 
-    def _wallets(self, _: Request) -> object:
+    def _wallets(self, _: Row) -> object:
         balances = [{"amount": f"{total:f}", "currency": code} for code, total in self.engine.account.balances.items()]
         return {"data": [{"type": "wallet", "balance": each} for each in balances]}
 
-    def _create(self, request: Request) -> object:
-        params = request.params
-        market, side, id = self._market(params["product_id"]), SIDES[params["side"]], params["client_order_id"]
+    def _create(self, params: Row) -> object:
+        market, side, id = self.market(params["product_id"]), SIDES[params["side"]], params["client_order_id"]
         ((name, terms),) = params["order_configuration"].items()
         kind = TYPES[name]
         if kind == "stop" and terms["stop_direction"].endswith("UP") != (side == "buy"):
             kind = "take_profit"
         if "quote_size" in terms:  # it includes the fee
-            price = self.engine.quotes[market.instrument].ask * (1 + (market.taker_bps or ZERO) / 10_000)
+            price = self.engine.quotes[market.instrument].ask * (1 + fee_rates(market)["taker"])
             terms["base_size"] = Decimal(terms["quote_size"]) / price // market.lot_size * market.lot_size
         placement = Placement(
             id=id,
@@ -221,31 +211,29 @@ class Coinbase(Dialect):
         return {"success": True, "success_response": accepted, "order_configuration": row["order_configuration"]}
 
     def _cancel(self, order_id: str) -> object:
-        order = self.engine.order(UUID(order_id).int)
-        success = bool(order and self.faults.cancel(order))
+        success = self.faults.cancel(self.engine.order(UUID(order_id).int))
         reason = "UNKNOWN_CANCEL_FAILURE_REASON" if success else "UNKNOWN_CANCEL_ORDER"
         return {"success": success, "failure_reason": reason, "order_id": order_id}
 
-    def _order(self, request: Request) -> object:
-        if order := self.engine.order(UUID(request.path.rpartition("/")[2]).int):
+    def _order(self, params: Row) -> object:
+        if order := self.engine.order(UUID(params["*"]).int):
             return {"order": self._row(order)}
         raise _error(404, "unknown", "order with this orderID was not found")
 
-    def _orders(self, request: Request) -> object:
-        params = request.params
+    def _orders(self, params: Row) -> object:
         names, span = self._selected(params), _span(params, "date")
         orders = [each for each in self.engine.all_orders() if each.placement.instrument in names and each.at in span]
         page, cursor = _page(params, [each for each in orders if params.get("order_status") in (None, _status(each))])
         return {"orders": [*map(self._row, page)], "sequence": "0", "has_next": bool(cursor), "cursor": cursor}
 
-    def _fills(self, request: Request) -> object:
-        params = request.params
-        span = _span(params, "sequence_timestamp")
-        trades = [each for name in self._selected(params) for each in self.engine.trades(name) if each.at in span]
-        page, cursor = _page(params, sorted(trades, key=lambda each: int(each.id)))
+    def _fills(self, params: Row) -> object:
+        names, span = self._selected(params), _span(params, "sequence_timestamp")
+        page, cursor = _page(
+            params, [each for each in self.engine.trades() if each.instrument in names and each.at in span]
+        )
         return {"fills": [*map(self._fill, self.faults.garble(page))], "cursor": cursor}
 
-    def _row(self, order: Order) -> dict[str, Any]:
+    def _row(self, order: Order) -> Row:
         placement, is_ioc = order.placement, order.placement.time_in_force == "ioc"
         kind, name = "MARKET", "market_market_ioc"
         terms: dict[str, object] = {"base_size": f"{placement.quantity:f}"}
@@ -257,7 +245,7 @@ class Coinbase(Dialect):
             terms |= {"limit_price": placement.limit_price, "post_only": placement.time_in_force == "post_only"}
         return {
             "order_id": UUID(int=order.number),
-            "product_id": _product(self.engine.markets[placement.instrument]),
+            "product_id": self.symbol(placement.instrument),
             "order_configuration": {name: terms},
             "side": placement.side.upper(),
             "client_order_id": placement.id,
@@ -265,7 +253,7 @@ class Coinbase(Dialect):
             "time_in_force": "IMMEDIATE_OR_CANCEL" if is_ioc else "GOOD_UNTIL_CANCELLED",
             "created_time": _iso(order.at),
             "filled_size": f"{order.filled:f}",
-            "average_filled_price": f"{order.cost / (order.filled or 1):f}",
+            "average_filled_price": f"{order.average_price:f}",
             "order_type": kind,
             "reject_message": "",
             "cancel_message": order.reason,
@@ -281,20 +269,12 @@ class Coinbase(Dialect):
             "price": f"{trade.price:f}",
             "size": f"{trade.quantity:f}",
             "commission": f"{trade.fee:f}",
-            "product_id": _product(self.engine.markets[trade.instrument]),
+            "product_id": self.symbol(trade.instrument),
             "sequence_timestamp": _iso(trade.at),
             "liquidity_indicator": "MAKER" if trade.is_maker else "TAKER",
             "size_in_quote": False,
             "side": trade.side.upper(),
         }
-
-
-def _error(status: int, code: str, text: str) -> ResponseError:
-    return ResponseError(status, {"error": code, "error_details": text, "message": text})
-
-
-def _product(market: Market) -> str:
-    return f"{market.base}-{market.quote}"
 
 
 def _status(order: Order) -> str:
@@ -305,14 +285,14 @@ def _iso(at: int) -> str:
     return f"{EPOCH + timedelta(microseconds=at // 1000):%Y-%m-%dT%H:%M:%S.%fZ}"
 
 
-def _span(params: dict[str, Any], name: str) -> range:
+def _span(params: Row, name: str) -> range:
     ends = params.get(f"start_{name}", _iso(0)), params.get(f"end_{name}", _iso(2**63))
     return range(
         *((datetime.fromisoformat(each).astimezone(UTC) - EPOCH) // timedelta.resolution * 1000 for each in ends)
     )
 
 
-def _page(params: dict[str, Any], rows: list[T]) -> tuple[list[T], str]:
+def _page(params: Row, rows: list[T]) -> tuple[list[T], str]:
     """Return a page of rows, newest first, and the cursor of the next one."""
     end = int(params.get("cursor") or len(rows))
     start = max(0, end - min(int(params.get("limit", PAGE)), PAGE))

@@ -18,11 +18,11 @@ from quorum.schemas.venue import (
     Refusal,
     TradeReport,
 )
-from quorum.testkit.venue.engine import Engine, RejectedError, Rule
+from quorum.testkit.venue.engine import Engine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, FaultError, Faults
 
 T = TypeVar("T")
-_REFUSALS: dict[Rule, Refusal] = {
+_REFUSALS: dict[Why, Refusal] = {
     "duplicate": Refusal(kind="duplicate", reason="the client order id is in use"),
     "would_trigger": Refusal(kind="would_trigger", reason="the order would trigger at once"),
     "would_take": Refusal(kind="would_take", reason="the order would take liquidity"),
@@ -59,15 +59,14 @@ class DirectVenue:
         try:
             return self.faults.run("place", lambda: [order.report() for order in self.engine.submit(placements)])
         except RejectedError as error:
-            return _REFUSALS.get(error.rule) or Refusal(kind="invalid", reason=f"the order breaks the {error} rule")
+            return _REFUSALS.get(error.why) or Refusal(kind="invalid", reason=f"the order fails the {error} check")
         except FaultError as error:
             if error.symptom in ("rate_limit", "maintenance"):
                 return Refusal(kind="busy", reason=error.symptom, retry_after_s=error.retry_after_s)
             raise VenueError(f"test venue: {error}") from None
 
     def cancel(self, placement: Placement, venue_order: str) -> None:
-        find = self.engine.find
-        self._ask("cancel", lambda: (order := find(placement.id)) and self.faults.cancel(order), placement.instrument)
+        self._ask("cancel", lambda: self.faults.cancel(self.engine.find(placement.id)), placement.instrument)
 
     def find(self, placement: Placement) -> OrderReport | None:
         order = self._ask("orders", lambda: self.engine.find(placement.id), placement.instrument)
@@ -78,8 +77,7 @@ class DirectVenue:
         return order.placement.id if order else ""
 
     def open_orders(self, instrument: str) -> list[OrderReport]:
-        orders = self._ask("orders", self.engine.open_orders, instrument)
-        return [order.report() for order in orders if order.placement.instrument == instrument]
+        return [each.report() for each in self._ask("orders", lambda: self.engine.open_orders(instrument), instrument)]
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         return self._ask("trades", lambda: self.faults.garble(self.engine.trades(instrument, since)), instrument)

@@ -12,31 +12,23 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from threading import RLock
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from quorum.schemas.events.execution import Side
 from quorum.schemas.venue import FundingReport, Holdings, Market, Placement, Quote, TradeReport
 from quorum.testkit.venue.account import UNIT, ZERO, Account, Order, Status
+from quorum.testkit.venue.tape import Print
 
-Rule = Literal["symbol", "lot", "tick", "notional", "duplicate", "would_trigger", "would_take", "funds", "reduce_only"]
+Why = Literal["symbol", "lot", "tick", "notional", "duplicate", "would_trigger", "would_take", "funds", "reduce_only"]
 TAPE_LENGTH = 100_000
 
 
 class RejectedError(Exception):
-    """An order breaks a rule. Each wire format has its own words for it."""
+    """The venue refuses an order. Each wire format has its own words for each reason."""
 
-    def __init__(self, rule: Rule) -> None:
-        super().__init__(rule)
-        self.rule = rule
-
-
-class Print(NamedTuple):
-    """A public trade. Numbers are consecutive within an instrument."""
-
-    number: int
-    at: int
-    price: Decimal
-    quantity: Decimal
+    def __init__(self, why: Why) -> None:
+        super().__init__(why)
+        self.why = why
 
 
 class Engine:
@@ -164,18 +156,18 @@ class Engine:
         """Cancel the instrument's orders and close its position at the quote. Spot is never liquidated."""
         held = self.position(instrument)
         if held and self.markets[instrument].kind != "spot":
-            for order in list(self.resting.values()):
-                if order.placement.instrument == instrument:
-                    self.end(order, "canceled", "liquidation")
+            self._cancel_all(instrument, "liquidation")
             self.trade_manually(instrument, "sell" if held > 0 else "buy", abs(held), "autoclose-")
 
     def delist(self, instrument: str) -> Market:
         """Cancel an instrument's orders and remove its market, which is returned. What the account holds stays."""
-        for order in list(self.resting.values()):
-            if order.placement.instrument == instrument:
-                self.end(order, "canceled", "delisted")
+        self._cancel_all(instrument, "delisted")
         del self.quotes[instrument]
         return self.markets.pop(instrument)
+
+    def _cancel_all(self, instrument: str, reason: str) -> None:
+        for order in [each for each in self.resting.values() if each.placement.instrument == instrument]:
+            self.end(order, "canceled", reason)
 
     def forget(self, *, filled: bool = False) -> None:
         """Drop ended orders from queries: those without a fill, or all. Their trades stay."""
@@ -194,21 +186,22 @@ class Engine:
         order = self.orders.get(number)
         return order if order and self.is_visible(order) else None
 
-    def open_orders(self) -> list[Order]:
-        return [order for order in self.resting.values() if self.is_visible(order)]
+    def open_orders(self, instrument: str = "") -> list[Order]:
+        return self._shown(self.resting, instrument)
 
-    def all_orders(self) -> list[Order]:
-        return [order for order in self.orders.values() if self.is_visible(order)]
+    def all_orders(self, instrument: str = "") -> list[Order]:
+        return self._shown(self.orders, instrument)
 
-    def trades(self, instrument: str, since: int = 0) -> list[TradeReport]:
-        now = self.clock()
+    def _shown(self, orders: dict[int, Order], instrument: str) -> list[Order]:
         return [
-            fill
-            for fill in self.fills
-            if fill.at >= since
-            and fill.instrument == instrument
-            and self.orders[int(fill.venue_order)].visible_at <= now
+            each for each in orders.values() if instrument in ("", each.placement.instrument) and self.is_visible(each)
         ]
+
+    def trades(self, instrument: str = "", since: int = 0) -> list[TradeReport]:
+        """Return the trades that queries show, oldest first; by default those of all listed markets."""
+        names, now = {instrument} if instrument else self.markets, self.clock()
+        recent = (fill for fill in self.fills if fill.at >= since and fill.instrument in names)
+        return [fill for fill in recent if self.orders[int(fill.venue_order)].visible_at <= now]
 
     def position(self, instrument: str) -> Decimal:
         market = self.markets[instrument]
@@ -316,7 +309,7 @@ class Engine:
 
     def _fee(self, placement: Placement, quantity: Decimal, price: Decimal, *, is_maker: bool) -> tuple[str, Decimal]:
         market = self.markets[placement.instrument]
-        rate = ((market.maker_bps if is_maker else market.taker_bps) or ZERO) / 10_000
+        rate = fee_rates(market)["maker" if is_maker else "taker"]
         fee = quantity * price * market.multiplier * rate
         if self.fee_in in self.account.balances and self.account.balances[self.fee_in] * self.fee_price >= fee:
             return self.fee_in, (fee / self.fee_price).quantize(UNIT)
@@ -326,7 +319,7 @@ class Engine:
 
     def _match(self, order: Order, *, is_maker: bool) -> None:
         placement = order.placement
-        if placement.trigger_price is not None and not order.triggered:
+        if order.awaits_trigger:
             if not self._triggers(placement):
                 return
             order.triggered, order.updated_at, is_maker = True, self.now(), False
@@ -384,6 +377,11 @@ class Engine:
                 at=at,
             )
         )
+
+
+def fee_rates(market: Market) -> dict[str, Decimal]:
+    """Return the fees of `maker` and `taker`, as shares of a trade's value."""
+    return {"maker": (market.maker_bps or ZERO) / 10_000, "taker": (market.taker_bps or ZERO) / 10_000}
 
 
 def _sign(placement: Placement) -> int:

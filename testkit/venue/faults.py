@@ -95,11 +95,11 @@ class Faults:
             finally:
                 self._current, engine.hide_ns = None, 0
 
-    def cancel(self, order: Order) -> bool:
-        """Cancel an order from within `run`, unless a fill gets there first."""
-        if self._current == "fill_during_cancel" and order.status == "open":
+    def cancel(self, order: Order | None) -> bool:
+        """Cancel an order from within `run`. Return False if there is none, or a fill gets there first."""
+        if self._current == "fill_during_cancel" and order and order.status == "open":
             self.engine.fill(order)
-        return self.engine.cancel(order)
+        return order is not None and self.engine.cancel(order)
 
     def garble(self, trades: list[T]) -> list[T]:
         """Return a page of trades, from within `run`, as the client gets it."""

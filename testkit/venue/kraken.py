@@ -7,17 +7,15 @@ import hashlib
 import hmac
 from datetime import datetime
 from decimal import Decimal
-from typing import Any
+from typing import Any, ClassVar
 from uuid import UUID
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, TradeReport
 from quorum.testkit.venue.account import ZERO, Order
-from quorum.testkit.venue.candles import candles
-from quorum.testkit.venue.engine import Rule
-from quorum.testkit.venue.faults import Symptom
-from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route
+from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route, Row
+from quorum.testkit.venue.tape import candles
 
 PAGE = 50
 MAX_DEADLINE_S = 60
@@ -26,7 +24,7 @@ OLD_ASSETS = {"BTC": "XXBT", "ETH": "XETH", "USD": "ZUSD", "EUR": "ZEUR"}
 TYPES: dict[str, OrderType] = {"market": "market", "limit": "limit", "stop-loss": "stop", "take-profit": "take_profit"}
 TYPE_NAMES = {ours: theirs for theirs, ours in TYPES.items()}
 PERMISSIONS = ["query-funds", "query-open-trades", "query-closed-trades", "modify-trades", "close-trades"]
-ERRORS: dict[Rule | Symptom, str] = {
+MESSAGES: dict[Any, str] = {
     "symbol": "EQuery:Unknown asset pair",
     "lot": "EGeneral:Invalid arguments:volume minimum not met",
     "tick": "EOrder:Tick size check failed",
@@ -43,6 +41,7 @@ ERRORS: dict[Rule | Symptom, str] = {
 class Kraken(Dialect):
     """A key without a nonce window: each request needs a higher nonce than the one before."""
 
+    ERRORS: ClassVar = {why: ResponseError(200, {"error": [text]}) for why, text in MESSAGES.items()}
     _nonce = 0
 
     def routes(self) -> dict[str, Route]:
@@ -59,7 +58,7 @@ class Kraken(Dialect):
             "TradeVolume": ("account", self._fees),
             "AddOrder": ("place", self._add),
             "CancelOrder": ("cancel", self._cancel),
-            "OpenOrders": ("orders", lambda request: {"open": self._rows(self._orders(request, is_open=True))}),
+            "OpenOrders": ("orders", lambda params: {"open": self._rows(self._orders(params, is_open=True))}),
             "ClosedOrders": ("orders", self._closed),
             "QueryOrders": ("orders", self._query),
             "TradesHistory": ("trades", self._history),
@@ -87,71 +86,59 @@ class Kraken(Dialect):
             raise _error("EAPI:Invalid nonce")
         self._nonce = int(nonce)
 
-    def refusal(self, why: Rule | Symptom) -> Response:
-        return _error(ERRORS[why]).response
+    def malformed(self, what: str) -> ResponseError:
+        return _error("EGeneral:Invalid arguments:" + what.strip("'"))
 
-    def malformed(self, what: str) -> Response:
-        return _error("EGeneral:Invalid arguments:" + what.strip("'")).response
+    def symbols(self, market: Market) -> tuple[str, ...]:
+        return _pair(market), _altname(market), f"{market.base}/{market.quote}"
 
-    def _market(self, request: Request) -> Market:
-        for market in self.engine.markets.values():
-            if request.params["pair"] in (_pair(market), _altname(market), f"{market.base}/{market.quote}"):
-                return market
-        raise _error(ERRORS["symbol"])
-
-    def _assets(self, _: Request) -> object:
-        codes = sorted({code for each in self.engine.markets.values() for code in (each.base, each.quote)})
+    def _assets(self, _: Row) -> object:
         common = {"aclass": "currency", "decimals": 10, "display_decimals": 5, "status": "enabled"}
-        return {_asset(code): {"altname": _short(code), **common} for code in codes}
+        return {_asset(code): {"altname": _short(code), **common} for code in self.currencies()}
 
-    def _ticker(self, request: Request) -> object:
-        market = self._market(request)
+    def _ticker(self, params: Row) -> object:
+        market = self.market(params["pair"])
         quote = self.engine.quotes[market.instrument]
         return {_pair(market): {"a": [quote.ask, "1", "1.000"], "b": [quote.bid, "1", "1.000"], "c": [quote.bid, "1"]}}
 
-    def _depth(self, request: Request) -> object:
-        market = self._market(request)
+    def _depth(self, params: Row) -> object:
+        market = self.market(params["pair"])
         quote, at_s = self.engine.quotes[market.instrument], self.engine.now() // NS_PER_S
         return {_pair(market): {"asks": [[quote.ask, "1.000", at_s]], "bids": [[quote.bid, "1.000", at_s]]}}
 
-    def _tape(self, request: Request) -> object:
-        market, since, count = (
-            self._market(request),
-            int(request.params.get("since", 0)),
-            int(request.params.get("count", 1000)),
-        )
+    def _tape(self, params: Row) -> object:
+        market, since, count = self.market(params["pair"]), int(params.get("since", 0)), int(params.get("count", 1000))
         since *= NS_PER_S if since < 10 * NS_PER_S else 1  # either seconds, or the `last` of the page before
         prints = [each for each in self.engine.tape[market.instrument] if each.at > since]
         prints = prints[:count] if since else prints[-count:]
         rows = [[each.price, each.quantity, each.at / NS_PER_S, "s", "m", "", each.number] for each in prints]
         return {_pair(market): rows, "last": str(prints[-1].at if prints else since)}
 
-    def _candles(self, request: Request) -> object:
-        market, since_s = self._market(request), int(request.params.get("since", 0))
+    def _candles(self, params: Row) -> object:
+        market, since_s = self.market(params["pair"]), int(params.get("since", 0))
         rows = [
             [bar.start_s, *bar.prices, bar.turnover / bar.volume, bar.volume, bar.trades]
-            for bar in candles(self.engine.tape[market.instrument], int(request.params.get("interval", 1)) * 60)
+            for bar in candles(self.engine.tape[market.instrument], int(params.get("interval", 1)) * 60)
             if bar.start_s > since_s
         ]
         return {_pair(market): rows[-720:], "last": rows[-2][0] if len(rows) > 1 else since_s}
 
-    def _key(self, _: Request) -> object:
+    def _key(self, _: Row) -> object:
         granted = PERMISSIONS + ["withdraw-funds"] * self.engine.can_withdraw
         return {"apiKey": self.key, "nonceWindow": "0", "permissions": granted, "queryFrom": "0", "queryTo": "0"}
 
-    def _balances(self, _: Request) -> object:
+    def _balances(self, _: Row) -> object:
         return {
             _asset(code): {"balance": f"{total:f}", "hold_trade": f"{self.engine.locked(code):f}"}
             for code, total in list(self.engine.account.balances.items())
         }
 
-    def _fees(self, request: Request) -> object:
-        market = self._market(request)
+    def _fees(self, params: Row) -> object:
+        market = self.market(params["pair"])
         rates = {"fees": market.taker_bps, "fees_maker": market.maker_bps}
         return {name: {_pair(market): {"fee": (bps or ZERO) / 100}} for name, bps in rates.items()}
 
-    def _add(self, request: Request) -> object:
-        params = request.params
+    def _add(self, params: Row) -> object:
         if "deadline" in params:
             left_s = datetime.fromisoformat(params["deadline"]).timestamp() - self.engine.now() / NS_PER_S
             if not 0 < left_s <= MAX_DEADLINE_S:
@@ -161,7 +148,7 @@ class Kraken(Dialect):
             raise ValueError("not simulated")
         placement = Placement(
             id=_client_id(params),
-            instrument=self._market(request).instrument,
+            instrument=self.market(params["pair"]).instrument,
             side=params["type"],
             order_type=kind,
             quantity=Decimal(params["volume"]),
@@ -173,45 +160,40 @@ class Kraken(Dialect):
         (order,) = self.engine.submit([placement], may_trigger=True)
         return {"descr": {"order": self._row(order)["descr"]["order"]}, "txid": [_txid("O", order.number)]}
 
-    def _cancel(self, request: Request) -> object:
-        params = request.params
-        order = (
-            self.engine.find(_client_id(params))
-            if "cl_ord_id" in params
-            else self.engine.order(_number(params["txid"]))
-        )
-        if not (order and self.faults.cancel(order)):
+    def _cancel(self, params: Row) -> object:
+        find, order = self.engine.find, self.engine.order
+        if not self.faults.cancel(
+            find(_client_id(params)) if "cl_ord_id" in params else order(_number(params["txid"]))
+        ):
             raise _error("EOrder:Unknown order")
         return {"count": 1}
 
-    def _orders(self, request: Request, *, is_open: bool) -> list[Order]:
-        wanted, orders = _client_id(request.params), reversed(self.engine.all_orders())
+    def _orders(self, params: Row, *, is_open: bool) -> list[Order]:
+        wanted, orders = _client_id(params), reversed(self.engine.all_orders())
         return [each for each in orders if (each.status == "open") == is_open and wanted in ("", each.placement.id)]
 
-    def _closed(self, request: Request) -> object:
-        params = request.params
-        orders = [each for each in self._orders(request, is_open=False) if _within(params, each.updated_at)]
+    def _closed(self, params: Row) -> object:
+        orders = [each for each in self._orders(params, is_open=False) if _within(params, each.updated_at)]
         return {"closed": self._rows(orders[int(params.get("ofs", 0)) :][:PAGE]), "count": len(orders)}
 
-    def _query(self, request: Request) -> object:
-        if not request.params.get("userref", "0").lstrip("-").isdecimal():
+    def _query(self, params: Row) -> object:
+        if not params.get("userref", "0").lstrip("-").isdecimal():
             raise ValueError("userref")
-        orders = [self.engine.order(_number(txid)) for txid in request.params["txid"].split(",")]
+        orders = [self.engine.order(_number(txid)) for txid in params["txid"].split(",")]
         if not all(orders):
             raise _error("EOrder:Invalid order")
         return self._rows(list(filter(None, orders)))
 
-    def _history(self, request: Request) -> object:
-        params = request.params
-        trades = [each for name in self.engine.markets for each in self.engine.trades(name) if _within(params, each.at)]
-        page = sorted(trades, key=lambda each: -int(each.id))[int(params.get("ofs", 0)) :][:PAGE]
+    def _history(self, params: Row) -> object:
+        trades = [each for each in reversed(self.engine.trades()) if _within(params, each.at)]
+        page = trades[int(params.get("ofs", 0)) :][:PAGE]
         rows = {_txid("T", int(each.id)): self._trade(each) for each in self.faults.garble(page)}
         return {"trades": rows, "count": len(trades)}
 
-    def _rows(self, orders: list[Order]) -> dict[str, Any]:
+    def _rows(self, orders: list[Order]) -> Row:
         return {_txid("O", order.number): self._row(order) for order in orders}
 
-    def _row(self, order: Order) -> dict[str, Any]:
+    def _row(self, order: Order) -> Row:
         placement = order.placement
         pair, kind = _altname(self.engine.markets[placement.instrument]), TYPE_NAMES[placement.order_type]
         price = placement.trigger_price or placement.limit_price
@@ -226,7 +208,7 @@ class Kraken(Dialect):
             "vol": f"{placement.quantity:.8f}",
             "vol_exec": f"{order.filled:.8f}",
             "cost": f"{order.cost:.5f}",
-            "price": f"{order.cost / (order.filled or 1):.5f}",
+            "price": f"{order.average_price:.5f}",
             "oflags": "post,fciq" if placement.time_in_force == "post_only" else "fciq",
         }
         if placement.id:
@@ -255,11 +237,11 @@ def _error(text: str) -> ResponseError:
     return ResponseError(200, {"error": [text]})
 
 
-def _within(params: dict[str, Any], at: int) -> bool:
+def _within(params: Row, at: int) -> bool:
     return Decimal(params.get("start", -1)) < Decimal(at) / NS_PER_S <= Decimal(params.get("end", "inf"))
 
 
-def _client_id(params: dict[str, Any]) -> str:
+def _client_id(params: Row) -> str:
     text = str(params.get("cl_ord_id", ""))
     return text if len(text) <= MAX_FREE_TEXT else UUID(text).hex
 

@@ -8,17 +8,16 @@ from __future__ import annotations
 import base64
 import re
 from decimal import Decimal
-from typing import Any
+from typing import ClassVar
 
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement
 from quorum.testkit.venue.account import Order
-from quorum.testkit.venue.engine import Engine, RejectedError, Rule
-from quorum.testkit.venue.faults import Call, Faults, Symptom
-from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route
+from quorum.testkit.venue.engine import Engine, RejectedError, Why
+from quorum.testkit.venue.faults import Call, Faults
+from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route, Row
 
-Row = dict[str, Any]
 LOGIN = 1234567
 OFFSET_S = 7200
 MAX_COMMENT = 29
@@ -26,11 +25,12 @@ MAX_COMMENT = 29
 DEAL, REMOVE, IMMEDIATE_OR_CANCEL = 1, 8, 1
 TYPES: dict[int, OrderType] = {0: "market", 2: "limit", 4: "stop"}
 STATES = {"open": 1, "canceled": 2, "expired": 2, "filled": 4, "rejected": 5}
-RETCODES: dict[Rule, tuple[int, str]] = {
+RETCODES: dict[Why, tuple[int, str]] = {
     "lot": (10014, "Invalid volume"),
     "notional": (10014, "Invalid volume"),
     "funds": (10019, "No money"),
 }
+OFFLINE = ResponseError(409, {"error": f"the terminal is not connected to account {LOGIN}"})
 FUNCTIONS: dict[str, Call] = {
     **dict.fromkeys(("terminal_info", "symbol_select", "symbol_info", "symbol_info_tick"), "public"),
     "account_info": "account",
@@ -47,6 +47,12 @@ class MetaTrader(Dialect):
 
     secret = ""
     margin_mode = 0
+    UNSIGNED = ()
+    ERRORS: ClassVar = {
+        "error": ResponseError(200, {"result": None, "error": [-10005, "IPC timeout"]}),
+        "rate_limit": OFFLINE,
+        "maintenance": OFFLINE,
+    }
 
     def __init__(self, engine: Engine, faults: Faults) -> None:
         super().__init__(engine, faults)
@@ -56,7 +62,7 @@ class MetaTrader(Dialect):
 
     @property
     def _markets(self) -> dict[str, Market]:
-        return {_symbol(name): market for name, market in self.engine.markets.items()}
+        return {self.symbol(name): market for name, market in self.engine.markets.items()}
 
     def routes(self) -> dict[str, Route]:
         routes: dict[str, Route] = {f"POST /mt5/{name}": (call, self._call) for name, call in FUNCTIONS.items()}
@@ -66,17 +72,17 @@ class MetaTrader(Dialect):
         is_cancel = re.search(rf'"action":\s*{REMOVE}\b', request.body)  # faults tell cancels from orders by route
         response = super().answer(request._replace(method="REMOVE") if is_cancel else request)
         if response and isinstance(response.body, dict):
-            response.body.update(now_ms=self.engine.now() // NS_PER_MS, offset_s=OFFSET_S)
+            return response._replace(
+                body=response.body | {"now_ms": self.engine.now() // NS_PER_MS, "offset_s": OFFSET_S}
+            )
         return response
 
     def authenticate(self, request: Request) -> None:
         if request.headers.get("authorization") != f"Bearer {self.key}":
             raise ResponseError(401, {"error": "wrong token"})
 
-    def refusal(self, why: Rule | Symptom) -> Response:
-        if why == "error":
-            return Response(200, {"result": None, "error": [-10005, "IPC timeout"]})
-        return Response(409, {"error": f"the terminal is not connected to account {LOGIN}"})
+    def symbols(self, market: Market) -> tuple[str, ...]:
+        return (market.instrument.partition("@")[0],)
 
     def terminal_info(self) -> Row:
         return {"connected": True, "trade_allowed": True, "tradeapi_disabled": False}
@@ -144,12 +150,8 @@ class MetaTrader(Dialect):
 
     def order_send(self, request: Row) -> Row:
         if request["action"] == REMOVE:
-            order = self.engine.order(request["order"])
-            return (
-                _result(10009, "Request executed")
-                if order and self.faults.cancel(order)
-                else _result(10013, "Invalid request")
-            )
+            is_canceled = self.faults.cancel(self.engine.order(request["order"]))
+            return _result(10009, "Request executed") if is_canceled else _result(10013, "Invalid request")
         labels = {"magic": request.get("magic", 0), "comment": request.get("comment", "")}
         if len(labels["comment"]) > MAX_COMMENT:
             raise ResponseError(200, {"result": None, "error": [-2, 'Invalid "comment" argument']})
@@ -171,25 +173,23 @@ class MetaTrader(Dialect):
         try:
             (order,) = self.engine.submit([placement])
         except RejectedError as error:
-            return _result(*RETCODES.get(error.rule, (10015, "Invalid price")))
+            return _result(*RETCODES.get(error.why, (10015, "Invalid price")))
         self.labels[order.number] = labels
         deal = int(self.engine.fills[-1].id) if order.filled else 0
         done = _result(10010 if order.filled and order.left else 10009, "Request executed")
         return done | {"order": order.number, "deal": deal, "volume": float(order.filled or placement.quantity)}
 
-    def _call(self, request: Request) -> object:
-        self.authenticate(request)
-        params = request.params
+    def _call(self, params: Row) -> object:
         if "send_by_ms" in params and self.engine.now() // NS_PER_MS > params["send_by_ms"]:
             raise ResponseError(410, {"error": "the request came too late"})
-        return {"result": getattr(self, request.path.rpartition("/")[2])(*params["args"]), "error": None}
+        return {"result": getattr(self, params["*"])(*params["args"]), "error": None}
 
     def _row(self, order: Order) -> Row:
         placement = order.placement
         kind = {name: number for number, name in TYPES.items()}.get(placement.order_type, 2)
         return self.labels.get(order.number, {"magic": 0, "comment": ""}) | {
             "ticket": order.number,
-            "symbol": _symbol(placement.instrument),
+            "symbol": self.symbol(placement.instrument),
             "type": kind + (placement.side == "sell"),
             "state": STATES[order.status],
             "volume_initial": float(placement.quantity),
@@ -199,10 +199,6 @@ class MetaTrader(Dialect):
 
 def _result(retcode: int, comment: str) -> Row:
     return {"retcode": retcode, "comment": comment, "order": 0, "deal": 0, "volume": 0.0}
-
-
-def _symbol(instrument: str) -> str:
-    return instrument.partition("@")[0]
 
 
 def _server_ms(at: int) -> int:

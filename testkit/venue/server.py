@@ -11,16 +11,21 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from socketserver import TCPServer
 from threading import Thread
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 from urllib.parse import parse_qsl
 
 import msgspec
 
-from quorum.testkit.venue.engine import Engine, RejectedError, Rule
+from quorum.schemas.events.execution import Side
+from quorum.schemas.venue import Market
+from quorum.testkit.venue.engine import Engine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, FaultError, Faults, Symptom
 
+Row = dict[str, Any]
 MAX_BODY_BYTES = 1 << 16
+SIDES: dict[str, Side] = {"BUY": "buy", "SELL": "sell"}
 
 
 class Request(NamedTuple):
@@ -33,7 +38,7 @@ class Request(NamedTuple):
     body: str
 
     @property
-    def params(self) -> dict[str, Any]:
+    def params(self) -> Row:
         """The query's parameters and the body's, whether that is a form or a JSON object."""
         is_json = self.body.startswith("{")
         posted = msgspec.json.Decoder(float_hook=Decimal).decode(self.body) if is_json else dict(parse_qsl(self.body))
@@ -49,15 +54,14 @@ class Response(NamedTuple):
 
 
 class ResponseError(Exception):
-    """Raised by a dialect to answer with an error."""
+    """Raised by a dialect to answer with an error. Its arguments are the status and the body."""
 
-    def __init__(self, status: int, body: object) -> None:
-        super().__init__(status, body)
-        self.response = Response(status, body)
+    def response(self, retry_after_s: float = 0.0) -> Response:
+        return Response(self.args[0], self.args[1], retry_after_s)
 
 
-Route = tuple[Call, Callable[[Request], object]]
-"""The kind of request, and the function that returns the response's body. All but `public` are authenticated."""
+Route = tuple[Call, Callable[[Row], object]]
+"""The kind of request, and the function from its parameters to the response's body."""
 
 
 class Dialect(ABC):
@@ -65,6 +69,9 @@ class Dialect(ABC):
 
     key = "test-key"
     secret = "dGVzdC1zZWNyZXQ="  # noqa: S105 - public; in base64 because Kraken decodes it
+    UNSIGNED: ClassVar[tuple[Call, ...]] = ("public",)
+    ERRORS: ClassVar[Mapping[Why | Symptom, ResponseError]]
+    """The exchange's answer to each refusal and each fault but `lost`."""
 
     def __init__(self, engine: Engine, faults: Faults) -> None:
         self.engine, self.faults = engine, faults
@@ -72,19 +79,32 @@ class Dialect(ABC):
 
     @abstractmethod
     def routes(self) -> dict[str, Route]:
-        """Return the routes by method and path, such as `GET /orders`. The last segment may be `*`."""
+        """Return the routes by method and path, such as `GET /orders`. A last segment `*` is the parameter `*`."""
 
     @abstractmethod
     def authenticate(self, request: Request) -> None:
         """Raise ResponseError unless key, signature and time are valid. A delayed request is checked on arrival."""
 
     @abstractmethod
-    def refusal(self, why: Rule | Symptom) -> Response:
-        """Return the exchange's answer to a broken rule or a fault. It is never called with `lost`."""
+    def symbols(self, market: Market) -> tuple[str, ...]:
+        """Return the exchange's names of a market, first the one that it uses in its answers."""
 
-    def malformed(self, what: str) -> Response:
+    def malformed(self, what: str) -> ResponseError:
         """Return the answer to a missing or unreadable parameter."""
-        return Response(400, {"error": f"missing or malformed parameter: {what}"})
+        return ResponseError(400, {"error": f"missing or malformed parameter: {what}"})
+
+    def market(self, symbol: str) -> Market:
+        """Return the market with a name. Raises RejectedError if there is none."""
+        for market in self.engine.markets.values():
+            if symbol in self.symbols(market):
+                return market
+        raise RejectedError("symbol")
+
+    def symbol(self, instrument: str) -> str:
+        return self.symbols(self.engine.markets[instrument])[0]
+
+    def currencies(self) -> list[str]:
+        return sorted({code for each in self.engine.markets.values() for code in (each.base, each.quote)})
 
     def answer(self, request: Request) -> Response | None:
         """Return the response, or None if it is lost."""
@@ -95,22 +115,20 @@ class Dialect(ABC):
         try:
             return self.faults.run(route[0], lambda: self._carry_out(route, request))
         except FaultError as error:
-            if error.symptom == "lost":
-                return None
-            return self.refusal(error.symptom)._replace(retry_after_s=error.retry_after_s)
+            return None if error.symptom == "lost" else self.ERRORS[error.symptom].response(error.retry_after_s)
 
     def _carry_out(self, route: Route, request: Request) -> Response:
         call, handle = route
         try:
-            if call != "public":
+            if call not in self.UNSIGNED:
                 self.authenticate(request)
-            return Response(200, handle(request))
+            return Response(200, handle(request.params | {"*": request.path.rpartition("/")[2]}))
         except ResponseError as error:
-            return error.response
+            return error.response()
         except RejectedError as error:
-            return self.refusal(error.rule)
+            return self.ERRORS[error.why].response()
         except (KeyError, ValueError, ArithmeticError, msgspec.DecodeError) as error:
-            return self.malformed(str(error))
+            return self.malformed(str(error)).response()
 
 
 @contextmanager
@@ -148,9 +166,16 @@ def serve(answer: Callable[[Request], Response | None], port: int = 0) -> Iterat
 
         do_POST = do_PUT = do_DELETE = do_GET  # noqa: N815
 
-    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+    with running(ThreadingHTTPServer(("127.0.0.1", port), Handler)) as address:
+        yield f"http://{address}"
+
+
+@contextmanager
+def running(server: TCPServer) -> Iterator[str]:
+    """Run a server in a thread until the block ends, and yield its host and port."""
+    with server:
         Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
         try:
-            yield f"http://127.0.0.1:{server.server_port}"
+            yield f"127.0.0.1:{server.socket.getsockname()[1]}"
         finally:
             server.shutdown()

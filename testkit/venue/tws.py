@@ -13,26 +13,24 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from io import BufferedIOBase
 from socketserver import StreamRequestHandler, ThreadingTCPServer
-from threading import Thread
 from typing import NamedTuple
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from quorum.schemas.events.execution import OrderType, Side
+from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, TradeReport
 from quorum.testkit.venue.account import Order
-from quorum.testkit.venue.engine import Engine, RejectedError, Rule
+from quorum.testkit.venue.engine import Engine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, FaultError, Faults
-from quorum.testkit.venue.server import MAX_BODY_BYTES
+from quorum.testkit.venue.server import MAX_BODY_BYTES, SIDES, running
 
 Message = list[object]
 VERSION = 178
 PLACE_ORDER, NEXT_IDS = "3", "8"
 OTHER_ACCOUNT = "DU7654321"
 """A second account of the login, with cash and a position in every contract. It cannot trade."""
-SIDES: dict[str, Side] = {"BUY": "buy", "SELL": "sell"}
 TYPES: dict[str, OrderType] = {"MKT": "market", "LMT": "limit", "STP": "stop", "MIT": "take_profit"}
 TYPE_NAMES = {ours: theirs for theirs, ours in TYPES.items()}
-ERRORS: dict[Rule, tuple[int, str]] = {
+ERRORS: dict[Why, tuple[int, str]] = {
     "symbol": (200, "No security definition has been found for the request"),
     "lot": (355, "Order size does not conform to market rule."),
     "tick": (110, "The price does not conform to the minimum price variation for this contract."),
@@ -69,19 +67,13 @@ class Gateway:
             PLACE_ORDER: ("place", self._place),
             "4": ("cancel", self._cancel),
             "5": ("orders", lambda client, _: self._open_orders(client)),
-            "6": (
-                "account",
-                lambda _, fields: [*([6, 2, *row, fields[3]] for row in self._cash(fields[3])), [54, 1, fields[3]]],
-            ),
+            "6": ("account", lambda _, it: [*([6, 2, *row, it[3]] for row in self._cash(it[3])), [54, 1, it[3]]]),
             "7": ("trades", self._executions),
             "9": ("public", self._details),
             "16": ("orders", lambda *_: self._open_orders(None)),
             "49": ("public", lambda *_: [[49, 1, engine.now() // NS_PER_S]]),
             "61": ("account", self._positions),
-            "76": (
-                "account",
-                lambda _, fields: [*([73, 1, *fields[2:5], *row] for row in self._cash(fields[3])), [74, 1, fields[2]]],
-            ),
+            "76": ("account", lambda _, it: [*([73, 1, *it[2:5], *row] for row in self._cash(it[3])), [74, 1, it[2]]]),
             "99": ("orders", self._completed),
         }
 
@@ -104,13 +96,11 @@ class Gateway:
         class Server(ThreadingTCPServer):
             allow_reuse_address = daemon_threads = True
 
-        with Server(("127.0.0.1", port), Handler) as server:
-            Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-            try:
-                yield f"tws://127.0.0.1:{server.server_address[1]}"
-            finally:
-                server.shutdown()
-                self.restart()
+        try:
+            with running(Server(("127.0.0.1", port), Handler)) as address:
+                yield f"tws://{address}"
+        finally:
+            self.restart()
 
     def restart(self) -> None:
         """Drop every connection, and count order ids from 1 again. Orders keep resting under their old ids."""
@@ -145,7 +135,7 @@ class Gateway:
         try:
             return self.faults.run(call, lambda: handle(client, fields))
         except RejectedError as error:
-            return [_error(about, *ERRORS[error.rule])]
+            return [_error(about, *ERRORS[error.why])]
         except (LookupError, ValueError, ArithmeticError) as error:
             return [_error(about, 321, f"Error validating request: {error}")]
         except FaultError as error:
@@ -238,7 +228,7 @@ class Gateway:
     def _open_order(self, order: Order) -> list[Message]:
         (client, order_id, _), status = self._origin(order), _status(order)
         state = [*_empty(44), 0, 0, 0, *_empty(8), 0, *_empty(3), status, *_empty(16), 0, *_empty(24)]
-        price = order.cost / (order.filled or 1)
+        price = order.average_price
         return [
             [5, order_id, *self._terms(order), client, order.number, *state],
             [3, order_id, status, order.filled, order.left, price, order.number, 0, price, client, "", 0],
@@ -263,7 +253,7 @@ class Gateway:
         return self.engine.now() // NS_PER_DAY * NS_PER_DAY
 
     def _executions(self, _: int, fields: list[str]) -> list[Message]:
-        today = [(each, 1) for name in self.engine.markets for each in self.engine.trades(name, self._midnight())]
+        today = [(each, 1) for each in self.engine.trades(since=self._midnight())]
         trades = self.faults.garble(today + [(each, 2) for each in self.corrections])
         commissions: list[Message] = [
             [59, 1, _exec_id(trade, version), trade.fee, trade.fee_currency, *_empty(3)]
@@ -315,7 +305,7 @@ def _error(about: object, code: int, text: str) -> Message:
 
 def _status(order: Order) -> str:
     if order.status == "open":
-        return "PreSubmitted" if order.placement.trigger_price and not order.triggered else "Submitted"
+        return "PreSubmitted" if order.awaits_trigger else "Submitted"
     return "Filled" if order.status == "filled" else "Cancelled"
 
 

@@ -1,52 +1,68 @@
-"""What Binance's spot and futures APIs share: signatures, `recvWindow`, and placing, finding and cancelling orders."""
+"""What Binance's spot and futures APIs share: signatures, market data, and placing, finding and canceling orders."""
 
 from __future__ import annotations
 
 import hmac
 import re
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
-from typing import Any, ClassVar
+from functools import partial
+from typing import Any, ClassVar, TypeVar
 
 from msgspec.structs import replace
 
-from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.events.execution import OrderType, Side
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
+from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, TradeReport
 from quorum.testkit.venue.account import Order
-from quorum.testkit.venue.binance.public import (
-    MarketData,
-    Row,
-    error,
-    market_of,
-    markets_of,
-    page,
-    symbol_of,
-    text,
-)
-from quorum.testkit.venue.engine import Rule
-from quorum.testkit.venue.faults import Symptom
-from quorum.testkit.venue.server import Dialect, Request, Response, Route
+from quorum.testkit.venue.engine import fee_rates
+from quorum.testkit.venue.server import SIDES, Dialect, Request, ResponseError, Route, Row
+from quorum.testkit.venue.tape import Candle, Print, candles
 
+T = TypeVar("T")
+MAX_PAGE = 1000
+DEPTH = "1000.00000000"
 HOUR_MS = 3_600_000
 MAX_RECV_WINDOW_MS = 60_000
 MAX_AHEAD_MS = 1000
-_SIDES: dict[str, Side] = {"BUY": "buy", "SELL": "sell"}
-_SYMPTOMS = {
-    "error": (-1007, "Timeout waiting for response from backend server. Send status unknown.", 503),
-    "rate_limit": (-1003, "Too many requests.", 429),
-    "maintenance": (1, "System is under maintenance.", 503),
-}
+_UNIT_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _OTHER_WALLETS = ("capital/config/getall", "margin/allPairs", "margin/isolated/allPairs")
 """ccxt reads these with the markets."""
+
+
+def error(code: int, message: str, status: int = 400) -> ResponseError:
+    """Return an error in Binance's format."""
+    return ResponseError(status, {"code": code, "msg": message})
+
+
+def text(number: Decimal | None) -> str:
+    """Return a number with eight decimals."""
+    return f"{number or 0:.8f}"
+
+
+def page(rows: Iterable[T], params: Row, number_and_time: Callable[[T], tuple[int, int]]) -> list[T]:
+    """Return the oldest rows from `fromId` or `startTime` on, or the newest if neither is given."""
+    limit, first = int(params.get("limit", 500)), int(params.get("fromId", 0))
+    if not 0 < limit <= MAX_PAGE:
+        raise error(-1130, "Data sent for parameter 'limit' is not valid.")
+    span = range(int(params.get("startTime", 0)) * NS_PER_MS, (int(params.get("endTime", 2**53)) + 1) * NS_PER_MS)
+    found = [row for row in rows if (key := number_and_time(row))[0] >= first and key[1] in span]
+    return found[:limit] if "startTime" in params or "fromId" in params else found[-limit:]
+
+
+COMMON_ERRORS: dict[Any, ResponseError] = {
+    "symbol": error(-1121, "Invalid symbol."),
+    "error": error(-1007, "Timeout waiting for response from backend server. Send status unknown.", 503),
+    "rate_limit": error(-1003, "Too many requests.", 429),
+    "maintenance": error(1, "System is under maintenance.", 503),
+}
 
 
 class Binance(Dialect):
     """The base of both dialects."""
 
     PREFIX: ClassVar[str]
-    RULES: ClassVar[Mapping[str, tuple[int, str]]]
     TYPES: ClassVar[Mapping[str, tuple[OrderType, bool]]]
     """For each of Binance's order types: ours, and whether it has a limit price."""
     IN_FORCE: ClassVar[Mapping[str, Any]]
@@ -72,16 +88,30 @@ class Binance(Dialect):
     def routes(self) -> dict[str, Route]:
         no_markets: Route = ("public", lambda _: {"symbols": []})
         nothing: Route = ("public", lambda _: [])
+        public: dict[str, Callable[[Row], object]] = {
+            "exchangeInfo": self._exchange_info,
+            "ping": lambda _: {},
+            "time": lambda _: {"serverTime": self.engine.now() // NS_PER_MS},
+            "depth": self._depth,
+            "ticker/bookTicker": partial(self._one_or_all, self._top),
+            "ticker/24hr": partial(self._one_or_all, self._day),
+            "trades": self._trades,
+            "historicalTrades": self._trades,
+            "aggTrades": self._aggregated,
+            "klines": self._candles,
+        }
         return {
             **{f"GET /{api}/exchangeInfo": no_markets for api in ("api/v3", "fapi/v1", "dapi/v1")},
             **{f"GET /sapi/v1/{path}": nothing for path in _OTHER_WALLETS},
-            **MarketData(self.engine).routes(self.PREFIX),
+            **{f"GET {self.PREFIX}/{path}": ("public", handle) for path, handle in public.items()},
             "GET /sapi/v1/account/apiRestrictions": ("account", self._restrictions),
-            f"GET {self.PREFIX}/exchangeInfo": ("public", self._exchange_info),
-            f"GET {self.PREFIX}/order": ("orders", self._query),
+            f"GET {self.PREFIX}/order": ("orders", lambda params: self.order_row(self.existing(self._named(params)))),
             f"GET {self.PREFIX}/openOrders": ("orders", self._open_orders),
             f"GET {self.PREFIX}/allOrders": ("orders", self._all_orders),
-            f"DELETE {self.PREFIX}/order": ("cancel", self._cancel),
+            f"DELETE {self.PREFIX}/order": (
+                "cancel",
+                lambda params: self.order_row(self.canceled(self._named(params))),
+            ),
         }
 
     def authenticate(self, request: Request) -> None:
@@ -90,10 +120,8 @@ class Binance(Dialect):
         params, signed = request.params, re.sub(r"&?signature=\w{64}", "", request.query + request.body)
         if params["signature"].lower() != hmac.new(self.secret.encode(), signed.encode(), "sha256").hexdigest():
             raise error(-1022, "Signature for this request is not valid.")
-        age_ms, window_ms = (
-            self.engine.now() // NS_PER_MS - int(params["timestamp"]),
-            int(params.get("recvWindow", 5000)),
-        )
+        age_ms = self.engine.now() // NS_PER_MS - int(params["timestamp"])
+        window_ms = int(params.get("recvWindow", 5000))
         if window_ms > MAX_RECV_WINDOW_MS:
             raise error(-1131, "recvWindow must be less than 60000.")
         if age_ms <= -MAX_AHEAD_MS:
@@ -101,11 +129,21 @@ class Binance(Dialect):
         if age_ms > window_ms:
             raise error(-1021, "Timestamp for this request is outside of the recvWindow.")
 
-    def refusal(self, why: Rule | Symptom) -> Response:
-        return (error(*_SYMPTOMS[why]) if why in _SYMPTOMS else error(*self.RULES[why])).response
+    def malformed(self, what: str) -> ResponseError:
+        return error(-1102, f"Mandatory parameter {what} was not sent, was empty/null, or malformed.")
 
-    def malformed(self, what: str) -> Response:
-        return error(-1102, f"Mandatory parameter {what} was not sent, was empty/null, or malformed.").response
+    def symbols(self, market: Market) -> tuple[str, ...]:
+        return (market.base + market.quote,)
+
+    def markets(self, params: Row) -> list[Market]:
+        """Return the market that a request names, or all if it names none."""
+        return [self.market(params["symbol"])] if "symbol" in params else list(self.engine.markets.values())
+
+    def fees(self, market: Market, name: str) -> Row:
+        """Return a market's fee rates, named `maker` and `taker` followed by `name`."""
+        return {"symbol": self.symbols(market)[0]} | {
+            role + name: text(rate) for role, rate in fee_rates(market).items()
+        }
 
     def placement(self, params: Row) -> Placement:
         """Read an order. Features that are not simulated are refused, not ignored."""
@@ -122,8 +160,8 @@ class Binance(Dialect):
             raise error(-1115, "Invalid timeInForce.")
         return Placement(
             id=id,
-            instrument=market_of(self.engine, params).instrument,
-            side=_SIDES[params["side"]],
+            instrument=self.market(params["symbol"]).instrument,
+            side=SIDES[params["side"]],
             order_type=kind,
             quantity=Decimal(params["quantity"]),
             limit_price=Decimal(params["price"]) if has_limit else None,
@@ -137,14 +175,12 @@ class Binance(Dialect):
         placement = order.placement
         kind = (placement.order_type, placement.limit_price is not None)
         return {
-            "symbol": symbol_of(self.engine.markets[placement.instrument]),
+            "symbol": self.symbol(placement.instrument),
             "orderId": order.number,
             "clientOrderId": placement.id,
             "side": placement.side.upper(),
             "type": next(name for name, each in self.TYPES.items() if each == kind),
-            "timeInForce": next(
-                (name for name, each in self.IN_FORCE.items() if each == placement.time_in_force), "GTC"
-            ),
+            "timeInForce": {ours: name for name, ours in self.IN_FORCE.items()}.get(placement.time_in_force, "GTC"),
             "status": order.status.upper() if order.status != "open" else "PARTIALLY_FILLED" if order.filled else "NEW",
             "price": text(placement.limit_price),
             "stopPrice": text(placement.trigger_price),
@@ -157,7 +193,7 @@ class Binance(Dialect):
 
     def trade_row(self, trade: TradeReport) -> Row:
         return {
-            "symbol": symbol_of(self.engine.markets[trade.instrument]),
+            "symbol": self.symbol(trade.instrument),
             "id": int(trade.id),
             "orderId": int(trade.venue_order),
             "price": text(trade.price),
@@ -169,9 +205,9 @@ class Binance(Dialect):
             **self.trade_fields(trade),
         }
 
-    def my_trades(self, request: Request) -> list[Row]:
-        params = self.within_span(request.params)
-        trades = self.engine.trades(market_of(self.engine, params).instrument)
+    def my_trades(self, params: Row) -> list[Row]:
+        params = self.within_span(params)
+        trades = self.engine.trades(self.market(params["symbol"]).instrument)
         wanted = (trade for trade in trades if params.get("orderId") in (None, trade.venue_order))
         return self.faults.garble([self.trade_row(each) for each in page(wanted, params, lambda t: (int(t.id), t.at))])
 
@@ -184,45 +220,41 @@ class Binance(Dialect):
             raise error(-1127, f"More than {self.SPAN_HOURS} hours between startTime and endTime.")
         return {"endTime": last_ms, **params}
 
-    def resting(self, request: Request) -> list[Order]:
-        names = {market.instrument for market in markets_of(self.engine, request.params)}
-        return [order for order in self.engine.open_orders() if order.placement.instrument in names]
+    def resting(self, params: Row) -> list[Order]:
+        return self.engine.open_orders(self.market(params["symbol"]).instrument if "symbol" in params else "")
 
-    def cancel_all(self, request: Request) -> list[Row]:
-        orders = list(filter(self.is_listed, self.resting(request)))
+    def cancel_all(self, params: Row) -> list[Row]:
+        orders = list(filter(self.is_listed, self.resting(params)))
         for order in orders:
             self.faults.cancel(order)
         return [self.order_row(order) for order in orders]
 
     def _named(self, params: Row) -> Order | None:
-        engine, name = self.engine, market_of(self.engine, params).instrument
-        order = (
-            engine.order(int(params["orderId"])) if "orderId" in params else engine.find(params["origClientOrderId"])
-        )
+        name, number = self.market(params["symbol"]).instrument, params.get("orderId")
+        order = self.engine.find(params["origClientOrderId"]) if number is None else self.engine.order(int(number))
         return order if order and order.placement.instrument == name and self.is_listed(order) else None
 
-    def _query(self, request: Request) -> Row:
-        if order := self._named(request.params):
-            return self.order_row(order)
-        raise error(-2013, "Order does not exist.")
+    def existing(self, order: Order | None) -> Order:
+        """Return the order that a query has found, or refuse the query."""
+        if order is None:
+            raise error(-2013, "Order does not exist.")
+        return order
 
-    def _cancel(self, request: Request) -> Row:
-        if (order := self._named(request.params)) and self.faults.cancel(order):
-            return self.order_row(order)
-        raise error(-2011, "Unknown order sent.")
+    def canceled(self, order: Order | None) -> Order:
+        """Cancel the order that a request has named and return it, or refuse the request."""
+        if not (order and self.faults.cancel(order)):
+            raise error(-2011, "Unknown order sent.")
+        return order
 
-    def _open_orders(self, request: Request) -> list[Row]:
-        return [self.order_row(order) for order in self.resting(request) if self.is_listed(order)]
+    def _open_orders(self, params: Row) -> list[Row]:
+        return [self.order_row(order) for order in self.resting(params) if self.is_listed(order)]
 
-    def _all_orders(self, request: Request) -> list[Row]:
-        params = self.within_span(request.params)
-        name = market_of(self.engine, params).instrument
-        orders = (
-            each for each in self.engine.all_orders() if each.placement.instrument == name and self.is_listed(each)
-        )
+    def _all_orders(self, params: Row) -> list[Row]:
+        params = self.within_span(params)
+        orders = filter(self.is_listed, self.engine.all_orders(self.market(params["symbol"]).instrument))
         return [self.order_row(order) for order in page(orders, params, lambda order: (order.number, order.at))]
 
-    def _restrictions(self, request: Request) -> Row:
+    def _restrictions(self, params: Row) -> Row:
         return {
             "ipRestrict": True,
             "enableReading": True,
@@ -232,7 +264,7 @@ class Binance(Dialect):
             "enableFutures": True,
         }
 
-    def _exchange_info(self, request: Request) -> Row:
+    def _exchange_info(self, params: Row) -> Row:
         markets = list(self.engine.markets.values())
         if self.engine.fee_in in self.engine.account.balances:
             markets.append(replace(markets[0], base=self.engine.fee_in))
@@ -241,7 +273,7 @@ class Binance(Dialect):
     def _symbol(self, market: Market) -> Row:
         own, tick, least = self.listing(market), text(market.tick_size), text(max(market.min_quantity, market.lot_size))
         return own | {
-            "symbol": symbol_of(market),
+            "symbol": self.symbols(market)[0],
             "status": "TRADING" if market.status == "trading" else "BREAK",
             "baseAsset": market.base,
             "quoteAsset": market.quote,
@@ -255,3 +287,55 @@ class Binance(Dialect):
                 *own["filters"],
             ],
         }
+
+    # Market data. Each price that was set on the engine is one trade.
+
+    def _one_or_all(self, row: Callable[[Market], Row], params: Row) -> object:
+        return row(self.market(params["symbol"])) if "symbol" in params else list(map(row, self.markets(params)))
+
+    def _top(self, market: Market) -> Row:
+        quote = self.engine.quotes[market.instrument]
+        prices = {"bidPrice": text(quote.bid), "bidQty": DEPTH, "askPrice": text(quote.ask), "askQty": DEPTH}
+        time = {} if market.kind == "spot" else {"time": self.engine.now() // NS_PER_MS}
+        return {"symbol": self.symbols(market)[0], **prices, **time}
+
+    def _day(self, market: Market) -> Row:
+        now, tape = self.engine.now(), self.engine.tape[market.instrument]
+        (day,) = candles([each for each in tape if each.at > now - NS_PER_DAY] or [tape[-1]])
+        row = dict(zip(("openPrice", "highPrice", "lowPrice", "lastPrice", "volume"), _ohlcv(day), strict=True))
+        top = self._top(market) if market.kind == "spot" else {}
+        return {"symbol": self.symbols(market)[0], "closeTime": now // NS_PER_MS, **row, **top}
+
+    def _depth(self, params: Row) -> Row:
+        market = self.market(params["symbol"])
+        top, number = self._top(market), self.engine.tape[market.instrument][-1].number
+        return {"lastUpdateId": number, "bids": [[top["bidPrice"], DEPTH]], "asks": [[top["askPrice"], DEPTH]]}
+
+    def _trades(self, params: Row) -> list[Row]:
+        tape = self.engine.tape[self.market(params["symbol"]).instrument]
+        return [
+            {"id": number, "price": text(price), "qty": text(quantity), "time": at // NS_PER_MS, "isBuyerMaker": True}
+            for number, at, price, quantity in page(tape, params, lambda each: (each.number, each.at))
+        ]
+
+    def _aggregated(self, params: Row) -> list[Row]:
+        names = {"a": "id", "f": "id", "l": "id", "p": "price", "q": "qty", "T": "time", "m": "isBuyerMaker"}
+        return [{short: row[name] for short, name in names.items()} for row in self._trades(params)]
+
+    def _candles(self, params: Row) -> list[list[Any]]:
+        engine = self.engine
+        length_ms = int(params["interval"][:-1]) * _UNIT_MS[params["interval"][-1]]
+        tape: Iterable[Print]
+        if params["symbol"].startswith(engine.fee_in):  # the third currency of fees has a fixed price
+            tape = [Print(1, int(params.get("startTime", 0)) * NS_PER_MS or engine.now(), engine.fee_price, Decimal(1))]
+        else:
+            tape = engine.tape[self.market(params["symbol"]).instrument]
+        wanted = page(candles(tape, length_ms // 1000), params, lambda bar: (0, bar.start_s * 1000 * NS_PER_MS))
+        starts = ((bar.start_s * 1000, bar) for bar in wanted)
+        return [
+            [at, *_ohlcv(bar), at + length_ms - 1, text(bar.turnover), bar.trades, "0", "0", "0"] for at, bar in starts
+        ]
+
+
+def _ohlcv(bar: Candle) -> list[str]:
+    return [text(number) for number in (*bar.prices, bar.volume)]

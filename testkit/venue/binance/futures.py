@@ -10,9 +10,8 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, TradeReport
 from quorum.testkit.venue.account import MAINTENANCE, ZERO, Order
-from quorum.testkit.venue.binance.common import Binance
-from quorum.testkit.venue.binance.public import Row, error, market_of, markets_of, page, symbol_of, text
-from quorum.testkit.venue.server import Request, Route
+from quorum.testkit.venue.binance.common import COMMON_ERRORS, Binance, error, page, text
+from quorum.testkit.venue.server import Route, Row
 
 FIRST_ALGO_ID = 1_000_000_000
 MAX_LEVERAGE = 125
@@ -34,16 +33,19 @@ class BinanceFutures(Binance):
         "TAKE_PROFIT_MARKET": ("take_profit", False),
         "TAKE_PROFIT": ("take_profit", True),
     }
-    RULES: ClassVar[Mapping[str, tuple[int, str]]] = {
-        "symbol": (-1121, "Invalid symbol."),
-        "lot": (-1111, "Precision is over the maximum defined for this asset."),
-        "tick": (-4014, "Price not increased by tick size."),
-        "notional": (-4164, "Order's notional must be no smaller than the minimum (unless you choose reduce only)."),
-        "duplicate": (-4116, "ClientOrderId is duplicated."),
-        "would_trigger": (-2021, "Order would immediately trigger."),
-        "would_take": (-5022, "Due to the order could not be executed as maker, the Post Only order will be rejected."),
-        "funds": (-2019, "Margin is insufficient."),
-        "reduce_only": (-2022, "ReduceOnly Order is rejected."),
+    ERRORS = COMMON_ERRORS | {
+        "lot": error(-1111, "Precision is over the maximum defined for this asset."),
+        "tick": error(-4014, "Price not increased by tick size."),
+        "notional": error(
+            -4164, "Order's notional must be no smaller than the minimum (unless you choose reduce only)."
+        ),
+        "duplicate": error(-4116, "ClientOrderId is duplicated."),
+        "would_trigger": error(-2021, "Order would immediately trigger."),
+        "would_take": error(
+            -5022, "Due to the order could not be executed as maker, the Post Only order will be rejected."
+        ),
+        "funds": error(-2019, "Margin is insufficient."),
+        "reduce_only": error(-2022, "ReduceOnly Order is rejected."),
     }
     is_hedged = False
     """Only reported, so that a client's check of the position mode can be tested."""
@@ -53,17 +55,23 @@ class BinanceFutures(Binance):
             **super().routes(),
             "POST /fapi/v1/order": ("place", self._place),
             "POST /fapi/v1/algoOrder": ("place", self._place_algo),
-            "GET /fapi/v1/algoOrder": ("orders", self._query_algo),
+            "GET /fapi/v1/algoOrder": ("orders", lambda params: self._algo_row(self.existing(self._algo(params)))),
             "GET /fapi/v1/openAlgoOrders": ("orders", self._open_algos),
             "DELETE /fapi/v1/algoOrder": ("cancel", self._cancel_algo),
             "DELETE /fapi/v1/allOpenOrders": ("cancel", self._cancel_all),
             "GET /fapi/v1/userTrades": ("trades", self.my_trades),
             "GET /fapi/v1/income": ("account", self._income),
-            "GET /fapi/v3/account": ("account", self._account),
+            "GET /fapi/v3/account": (
+                "account",
+                lambda _: {"assets": [*map(self._asset, [*self.engine.account.balances])]},
+            ),
             "GET /fapi/v3/positionRisk": self._per_market(self._position),
             "GET /fapi/v1/leverageBracket": self._per_market(_brackets),
             "GET /fapi/v1/symbolConfig": self._per_market(self._config),
-            "GET /fapi/v1/commissionRate": ("account", self._fees),
+            "GET /fapi/v1/commissionRate": (
+                "account",
+                lambda it: self.fees(self.market(it["symbol"]), "CommissionRate"),
+            ),
             "GET /fapi/v1/positionSide/dual": ("account", lambda _: {"dualSidePosition": self.is_hedged}),
             "GET /fapi/v1/multiAssetsMargin": ("account", lambda _: {"multiAssetsMargin": False}),
             "POST /fapi/v1/leverage": ("account", self._set_leverage),
@@ -75,12 +83,12 @@ class BinanceFutures(Binance):
         return {"contractType": "PERPETUAL", "marginAsset": market.quote, "filters": [notional]}
 
     def is_listed(self, order: Order) -> bool:
-        return order.triggered or not order.placement.trigger_price
+        return not order.awaits_trigger
 
     def order_fields(self, order: Order) -> Row:
         return {
             "cumQuote": text(order.cost),
-            "avgPrice": text(order.filled and order.cost / order.filled),
+            "avgPrice": text(order.average_price),
             "reduceOnly": order.placement.reduce_only,
             "positionSide": "BOTH",
         }
@@ -95,13 +103,12 @@ class BinanceFutures(Binance):
             "realizedPnl": text(sum(profits, ZERO)),
         }
 
-    def _place(self, request: Request) -> Row:
-        if request.params["type"] not in ("MARKET", "LIMIT"):
+    def _place(self, params: Row) -> Row:
+        if params["type"] not in ("MARKET", "LIMIT"):
             raise error(-4120, "Order type not supported for this endpoint. Please use the Algo Order API endpoints.")
-        return self.order_row(*self.engine.submit([self.placement(request.params)]))
+        return self.order_row(*self.engine.submit([self.placement(params)]))
 
-    def _place_algo(self, request: Request) -> Row:
-        params = request.params
+    def _place_algo(self, params: Row) -> Row:
         if params["algoType"] != "CONDITIONAL" or params["type"] in ("MARKET", "LIMIT"):
             raise error(-1116, "Invalid orderType.")
         params |= {"stopPrice": params["triggerPrice"], "newClientOrderId": params.get("clientAlgoId")}
@@ -129,26 +136,20 @@ class BinanceFutures(Binance):
         order = self.engine.order(number - FIRST_ALGO_ID) if number else self.engine.find(params["clientAlgoId"])
         return order if order and order.placement.trigger_price else None
 
-    def _query_algo(self, request: Request) -> Row:
-        if order := self._algo(request.params):
-            return self._algo_row(order)
-        raise error(-2013, "Order does not exist.")
+    def _cancel_algo(self, params: Row) -> Row:
+        order = self._algo(params)
+        order = self.canceled(order if order and order.awaits_trigger else None)
+        return {"algoId": FIRST_ALGO_ID + order.number, "clientAlgoId": order.placement.id, **_SUCCESS}
 
-    def _cancel_algo(self, request: Request) -> Row:
-        if (order := self._algo(request.params)) and not order.triggered and self.faults.cancel(order):
-            return {"algoId": FIRST_ALGO_ID + order.number, "clientAlgoId": order.placement.id, **_SUCCESS}
-        raise error(-2011, "Unknown order sent.")
-
-    def _cancel_all(self, request: Request) -> Row:
-        self.cancel_all(request)
+    def _cancel_all(self, params: Row) -> Row:
+        self.cancel_all(params)
         return _SUCCESS
 
-    def _open_algos(self, request: Request) -> list[Row]:
-        return [self._algo_row(order) for order in self.resting(request) if not self.is_listed(order)]
+    def _open_algos(self, params: Row) -> list[Row]:
+        return [self._algo_row(order) for order in self.resting(params) if not self.is_listed(order)]
 
-    def _income(self, request: Request) -> list[Row]:
-        params = request.params
-        symbols = {name: symbol_of(market) for name, market in self.engine.markets.items()}
+    def _income(self, params: Row) -> list[Row]:
+        symbols = {name: self.symbol(name) for name in self.engine.markets}
         entries = (
             entry
             for entry in self.engine.account.ledger
@@ -168,14 +169,9 @@ class BinanceFutures(Binance):
             for entry in page(entries, {"limit": 100, **params}, lambda entry: (entry.number, entry.at))
         ]
 
-    def _account(self, request: Request) -> Row:
-        return {"assets": [self._asset(asset) for asset in list(self.engine.account.balances)]}
-
     def _asset(self, asset: str) -> Row:
         engine = self.engine
-        profit = sum(
-            (engine.unrealized(name) for name, market in engine.markets.items() if market.quote == asset), ZERO
-        )
+        profit = sum((engine.unrealized(name) for name, each in engine.markets.items() if each.quote == asset), ZERO)
         wallet, locked = engine.account.balances[asset], engine.locked(asset)
         return {
             "asset": asset,
@@ -188,9 +184,9 @@ class BinanceFutures(Binance):
         }
 
     def _per_market(self, fields: Callable[[Market], Row]) -> Route:
-        def rows(request: Request) -> list[Row]:
-            markets = markets_of(self.engine, request.params)
-            return [{"symbol": symbol_of(market), **row} for market in markets if (row := fields(market))]
+        def rows(params: Row) -> list[Row]:
+            markets = self.markets(params)
+            return [{"symbol": self.symbols(market)[0], **row} for market in markets if (row := fields(market))]
 
         return "account", rows
 
@@ -219,25 +215,17 @@ class BinanceFutures(Binance):
         mode = "CROSSED" if position.margin_mode == "cross" else "ISOLATED"
         return {"marginType": mode, "leverage": int(position.leverage)}
 
-    def _fees(self, request: Request) -> Row:
-        market = market_of(self.engine, request.params)
-        return {
-            "symbol": symbol_of(market),
-            "makerCommissionRate": text((market.maker_bps or ZERO) / 10_000),
-            "takerCommissionRate": text((market.taker_bps or ZERO) / 10_000),
-        }
-
-    def _set_leverage(self, request: Request) -> Row:
-        market, leverage = market_of(self.engine, request.params), int(request.params["leverage"])
+    def _set_leverage(self, params: Row) -> Row:
+        market, leverage = self.market(params["symbol"]), int(params["leverage"])
         if not 1 <= leverage <= MAX_LEVERAGE:
             raise error(-4028, f"Leverage {leverage} is not valid")
         self.engine.account.positions[market.instrument].leverage = Decimal(leverage)
-        return {"symbol": symbol_of(market), "leverage": leverage}
+        return {"symbol": self.symbols(market)[0], "leverage": leverage}
 
-    def _set_margin_mode(self, request: Request) -> Row:
-        position = self.engine.account.positions[market_of(self.engine, request.params).instrument]
-        mode = {"CROSSED": "cross", "ISOLATED": "isolated"}[request.params["marginType"]]
-        if self.resting(request):
+    def _set_margin_mode(self, params: Row) -> Row:
+        position = self.engine.account.positions[self.market(params["symbol"]).instrument]
+        mode = {"CROSSED": "cross", "ISOLATED": "isolated"}[params["marginType"]]
+        if self.resting(params):
             raise error(-4047, "Margin type cannot be changed if there exists open orders.")
         if mode == position.margin_mode:
             raise error(-4046, "No need to change margin type.")

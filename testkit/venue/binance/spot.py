@@ -9,11 +9,10 @@ from typing import Any, ClassVar
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, TradeReport
-from quorum.testkit.venue.account import ZERO, Order
-from quorum.testkit.venue.binance.common import Binance
-from quorum.testkit.venue.binance.public import Row, error, market_of, markets_of, symbol_of, text
+from quorum.testkit.venue.account import Order
+from quorum.testkit.venue.binance.common import COMMON_ERRORS, Binance, error, text
 from quorum.testkit.venue.engine import RejectedError
-from quorum.testkit.venue.server import Request, Route
+from quorum.testkit.venue.server import Route, Row
 
 _LEG = {
     "Type": "type",
@@ -40,15 +39,14 @@ class BinanceSpot(Binance):
         "TAKE_PROFIT": ("take_profit", False),
         "TAKE_PROFIT_LIMIT": ("take_profit", True),
     }
-    RULES: ClassVar[Mapping[str, tuple[int, str]]] = {
-        "symbol": (-1121, "Invalid symbol."),
-        "lot": (-1013, "Filter failure: LOT_SIZE"),
-        "tick": (-1013, "Filter failure: PRICE_FILTER"),
-        "notional": (-1013, "Filter failure: NOTIONAL"),
-        "duplicate": (-2010, "Duplicate order sent."),
-        "would_trigger": (-2010, "Stop price would trigger immediately."),
-        "would_take": (-2010, "Order would immediately match and take."),
-        "funds": (-2010, "Account has insufficient balance for requested action."),
+    ERRORS = COMMON_ERRORS | {
+        "lot": error(-1013, "Filter failure: LOT_SIZE"),
+        "tick": error(-1013, "Filter failure: PRICE_FILTER"),
+        "notional": error(-1013, "Filter failure: NOTIONAL"),
+        "duplicate": error(-2010, "Duplicate order sent."),
+        "would_trigger": error(-2010, "Stop price would trigger immediately."),
+        "would_take": error(-2010, "Order would immediately match and take."),
+        "funds": error(-2010, "Account has insufficient balance for requested action."),
     }
 
     def routes(self) -> dict[str, Route]:
@@ -59,7 +57,10 @@ class BinanceSpot(Binance):
             "DELETE /api/v3/openOrders": ("cancel", self.cancel_all),
             "GET /api/v3/myTrades": ("trades", self.my_trades),
             "GET /api/v3/account": ("account", self._account),
-            "GET /sapi/v1/asset/tradeFee": ("account", self._fees),
+            "GET /sapi/v1/asset/tradeFee": (
+                "account",
+                lambda it: [self.fees(m, "Commission") for m in self.markets(it)],
+            ),
         }
 
     def listing(self, market: Market) -> Row:
@@ -70,19 +71,19 @@ class BinanceSpot(Binance):
         return {
             "orderListId": min(order.number, order.sibling.number) if order.sibling else -1,
             "cummulativeQuoteQty": text(order.cost),
-            "isWorking": order.triggered or not order.placement.trigger_price,
+            "isWorking": not order.awaits_trigger,
             **({"type": "LIMIT_MAKER"} if order.placement.time_in_force == "post_only" else {}),
         }
 
     def trade_fields(self, trade: TradeReport) -> Row:
         return {"isBuyer": trade.side == "buy", "isMaker": trade.is_maker, "isBestMatch": True}
 
-    def _place(self, request: Request) -> Row:
-        params, earlier = request.params, len(self.engine.fills)
+    def _place(self, params: Row) -> Row:
+        earlier = len(self.engine.fills)
         if "reduceOnly" in params:
             raise error(-1104, "Not all sent parameters were read.")
         if "quoteOrderQty" in params:
-            market = market_of(self.engine, params)
+            market = self.market(params["symbol"])
             lot_value = self.engine.quotes[market.instrument].ask * market.lot_size
             params["quantity"] = Decimal(params["quoteOrderQty"]) // lot_value * market.lot_size
         (order,) = self.engine.submit([self.placement(params)])
@@ -92,8 +93,7 @@ class BinanceSpot(Binance):
         ]
         return self.order_row(order) | {"transactTime": order.at // NS_PER_MS, "fills": fills}
 
-    def _place_pair(self, request: Request) -> Row:
-        params = request.params
+    def _place_pair(self, params: Row) -> Row:
         below, above = (
             self.placement(
                 params | {name: params[leg + field] for field, name in _LEG.items() if leg + field in params}
@@ -106,7 +106,7 @@ class BinanceSpot(Binance):
         try:
             rows = [self.order_row(order) for order in self.engine.submit([below, above])]
         except RejectedError as rejected:
-            if rejected.rule in ("would_trigger", "would_take"):
+            if rejected.why in ("would_trigger", "would_take"):
                 raise error(*_BAD_PAIR) from None
             raise
         return {
@@ -121,19 +121,9 @@ class BinanceSpot(Binance):
             "orderReports": rows,
         }
 
-    def _account(self, request: Request) -> Row:
+    def _account(self, params: Row) -> Row:
         balances = [
             {"asset": asset, "free": text(total - self.engine.locked(asset)), "locked": text(self.engine.locked(asset))}
             for asset, total in list(self.engine.account.balances.items())
         ]
         return {"accountType": "SPOT", "canTrade": True, "balances": balances}
-
-    def _fees(self, request: Request) -> list[Row]:
-        return [
-            {
-                "symbol": symbol_of(market),
-                "makerCommission": text((market.maker_bps or ZERO) / 10_000),
-                "takerCommission": text((market.taker_bps or ZERO) / 10_000),
-            }
-            for market in markets_of(self.engine, request.params)
-        ]

@@ -7,7 +7,6 @@ import secrets
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Any
@@ -64,27 +63,26 @@ class Commander:
         now = time.time_ns()
         event = kind(id=id, key=source.name, occurred_at=now, observed_at=now, operator=caller.operator, **fields)
         check(event, now)
-        earlier = await self._entry(book, id) if key else 0
+
+        def entry() -> int:
+            timeline = self._sources.live().get(source)
+            found = timeline and timeline.get(id, ["control"])
+            return found.seq if found else 0
+
+        earlier = entry() if key else 0
         if self._waiting["operate" in caller.scopes] >= MAX_WAITING:
             if kind is not KillSwitchPulled:
                 raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many commands are under way; this was not sent")
             wait_s = 0
         outcome = await self._follow(kafka, caller, event, earlier, wait_s)
         if not outcome.seq and reason_class(outcome.refused) in (DUPLICATE, "conflict"):
-            with suppress(TimeoutError):  # the first attempt is in the journal, but this server has not read it yet
-                async with asyncio.timeout(wait_s):
-                    while not (earlier := await self._entry(book, id)):
-                        await self._sources.changed()
+            await self._sources.until(entry, wait_s)  # the first attempt is in the journal, but may not be read yet
+            earlier = entry()
             outcome = await self._follow(kafka, caller, event, earlier, wait_s) if earlier else Outcome()
         detail = outcome.sentence(event, wait_s)
         if earlier:
             detail += " (it was sent before and not repeated; later commands may have undone it)"
         return Receipt(id, outcome.seq, outcome.status, detail, is_repeat=bool(earlier))
-
-    async def _entry(self, book: str, id: str) -> int:
-        """Return the journal entry of a command, or 0."""
-        found = (await self._sources.open(book)).get(id, ["control"])
-        return 0 if found is None else found.seq
 
     async def _follow(self, kafka: Kafka, caller: Credential, event: Command, seq: int, wait_s: float) -> Outcome:
         """Send a command unless it has a journal entry, and wait for its effect."""

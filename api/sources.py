@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Container, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from itertools import count
@@ -66,10 +66,14 @@ class Sources:
                 raise ArchiveError(f"{root}: contains no run; name the --out folder of `quorum replay`")
         self._add_found(*_new_runs(runs, ()))
 
+    def live(self) -> dict[Source, Timeline]:
+        """Return the live books, sorted by name."""
+        timelines = sorted(self.follower.timelines.items()) if self.follower else ()
+        return {Source(id=f"live:{name}", kind="live", name=name): each for name, each in timelines if each.last_seq}
+
     def all(self) -> list[Source]:
-        """Return the live books by name, then the runs."""
-        live = sorted(name for name, each in self.follower.timelines.items() if each.last_seq) if self.follower else ()
-        return [*(Source(id=f"live:{name}", kind="live", name=name) for name in live), *self._runs.values()]
+        """Return the live books, then the runs."""
+        return [*self.live(), *self._runs.values()]
 
     def find(self, id: str) -> Source:
         """Return a source. Raises NotFoundError."""
@@ -111,8 +115,7 @@ class Sources:
         """Return a book's timeline. A run that was replaced since it was loaded is read again. Raises QuorumError."""
         source = self.find(id)
         if source.folder is None:
-            assert self.follower  # noqa: S101 - `find` knows no live book without it
-            return self.follower.timelines[source.name]
+            return self.live()[source]
         try:
             written_at = (source.folder / BOOK).stat().st_mtime_ns
         except OSError:
@@ -128,9 +131,13 @@ class Sources:
         except QuorumError as error:
             raise ArchiveError(str(error).replace(str(source.folder), id)) from None
 
-    async def changed(self) -> None:
-        """Return after the next change of anything live."""
-        await self._changed.wait()
+    async def until(self, is_done: Callable[[], object], timeout_s: float) -> bool:
+        """Wait until a change of something live makes a condition true, and return whether it is."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not is_done():
+                    await self._changed.wait()
+        return bool(is_done())
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:

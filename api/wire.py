@@ -1,15 +1,21 @@
-"""What every route uses: JSON responses of msgspec structs, their schemas in OpenAPI, and the served books."""
+"""What routes share: JSON responses of msgspec structs, the served books, the caller, and common parameters."""
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from typing import Annotated, Any
 
 import msgspec
-from fastapi import Depends
+from fastapi import Depends, Header, HTTPException, Path, Query, params
+from pydantic import Field
 from starlette.requests import HTTPConnection
 from starlette.responses import JSONResponse
 
+from quorum.api.commanding import Commander
+from quorum.api.security.credentials import Credential, Scope
 from quorum.api.sources import Sources
+from quorum.reports.timeline.timeline import Timeline
+from quorum.schemas.fields import LATEST_NS
 
 RETURNED: list[object] = []
 """The types that routes return. FastAPI cannot describe them, so `reference/openapi.py` does."""
@@ -29,9 +35,41 @@ def returns(kind: object) -> dict[str, Any]:
     return {"response_model": None, "response_class": Json, "openapi_extra": {"x-returns": len(RETURNED) - 1}}
 
 
-async def _sources(request: HTTPConnection) -> Sources:
-    sources: Sources = request.app.state.sources
-    return sources
+def held(name: str) -> params.Depends:
+    """Return a dependency that gives an attribute of the application's state."""
+
+    async def get(request: HTTPConnection) -> object:
+        return getattr(request.app.state, name)
+
+    return params.Depends(get)
 
 
-Served = Annotated[Sources, Depends(_sources)]
+async def _caller(request: HTTPConnection) -> object:
+    return request.state.caller
+
+
+Served = Annotated[Sources, held("sources")]
+Commands = Annotated[Commander, held("commander")]
+Caller = Annotated[Credential, Depends(_caller)]
+BookId = Annotated[str, Path(description="An id from /api/v1/books, such as `live:btc` or `run:demo`.")]
+Time = Annotated[int | None, Query(ge=0, le=LATEST_NS, description="Nanoseconds since 1970.")]
+Reason = Annotated[str, Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.")]
+RetryKey = Annotated[str, Header(description="A retry with the same key and body is not sent again.")]
+
+
+async def _timeline(book: BookId, sources: Served) -> Timeline:
+    return await sources.open(book)
+
+
+Opened = Annotated[Timeline, Depends(_timeline)]
+
+
+def needs(scope: Scope) -> params.Depends:
+    """Return a dependency that refuses callers without a scope. The guard has already demanded `read`."""
+
+    async def check(caller: Caller) -> None:
+        if scope not in caller.scopes:
+            own = ", ".join(sorted(caller.scopes))
+            raise HTTPException(HTTPStatus.FORBIDDEN, f"this needs the scope {scope}; {caller.holder} has only {own}")
+
+    return params.Depends(check)

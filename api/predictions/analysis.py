@@ -23,7 +23,8 @@ from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.events.verdicts import Action, PricePart, TextPart, VerdictRequested
+from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.verdicts import PricePart, TextPart, VerdictRequested
 
 CALLER = "caller"
 BACKTEST = "This is a finished run, not the market now."
@@ -34,19 +35,13 @@ FRESH = (
 )
 
 
-class ActiveSignal(msgspec.Struct, kw_only=True):
+class ActiveSignal(msgspec.Struct):
     """A vote to BUY or SELL that is in force. It is not an order: the book's rule and limits decide."""
 
     book: str
     kind: Literal["run", "live"]
     book_status: Status
-    symbol: str
-    event: str
-    action: Action
-    confidence: float
-    agree: int
-    of: int
-    at: int
+    vote: ConsensusReached
     expires_at: int
 
 
@@ -87,19 +82,7 @@ def signals_of(source: Source, book: Book, state: BookState, now: int) -> list[A
     """Return the book's votes to BUY or SELL that have not expired or been replaced."""
     lasts_ns = book.strategy.bias_ttl_min * NS_PER_MIN
     return [
-        ActiveSignal(
-            book=source.id,
-            kind=source.kind,
-            book_status=state.status,
-            symbol=vote.instrument,
-            event=vote.id,
-            action=vote.action,
-            confidence=vote.confidence,
-            agree=vote.agree,
-            of=vote.of,
-            at=vote.observed_at,
-            expires_at=vote.observed_at + lasts_ns,
-        )
+        ActiveSignal(source.id, source.kind, state.status, vote, expires_at=vote.observed_at + lasts_ns)
         for each in state.instruments
         if (vote := each.signal) and vote.action != "HOLD" and now <= vote.observed_at + lasts_ns
     ]
@@ -138,7 +121,9 @@ async def analyze(subject: Subject, problem: str, at: int | None = None, texts: 
         priced_at=held.priced_at if held else None,
         vote=vote,
         vote_age_s=round((now - vote.at) / NS_PER_S, 3) if vote else None,
-        signal=next((each for each in signals_of(source, book, state, now) if each.symbol == instrument), None),
+        signal=next(
+            (each for each in signals_of(source, book, state, now) if each.vote.instrument == instrument), None
+        ),
         fresh=fresh,
         notes=[*cautions(source, timeline, problem), *notes],
     )

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from quorum.api.predictions.cache import Derived
+from quorum.api.sharing import Derived
 from quorum.reports.measures.scorecard import OUTCOME, Table, outcome_row, table_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
@@ -37,8 +37,8 @@ def columns_of(events: Sequence[Event]) -> Columns:
         at = event.observed_at
         if isinstance(event, VerdictGiven | VerdictFailed):
             result = results[event.action if isinstance(event, VerdictGiven) else event.reason]
-            spent = (event.latency_ms, event.prompt_tokens, event.reply_tokens, event.cost_usd)
-            answers[event.model].append((at, symbols[event.instrument], result, *spent))
+            usage = (event.latency_ms, event.prompt_tokens, event.reply_tokens, event.cost_usd)
+            answers[event.model].append((at, symbols[event.instrument], result, *usage))
         elif isinstance(event, ConsensusReached | ConsensusFailed):
             result = results[event.action if isinstance(event, ConsensusReached) else event.reason]
             answers[VOTE_NAME].append((at, symbols[event.instrument], result, 0, 0, 0, NOTHING))

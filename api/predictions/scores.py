@@ -134,10 +134,8 @@ def _notes(kind: str, columns: Columns, wanted: ScoreFilter) -> list[str]:
     if len(timeframes) > 1 and not wanted.timeframe:
         listed = ", ".join(TIMEFRAMES[each] for each in sorted(timeframes))
         notes.insert(0, f"These rows mix horizons ({listed}) and cannot be compared; choose one timeframe.")
-    if wanted.timeframe:
-        notes.append("The timeframe applies to accuracy and calibration, not to answers, latency and cost.")
-    if wanted.regime:
-        notes.append("The regime applies to accuracy and calibration, not to answers, latency and cost.")
+    partial = [name for name in ("timeframe", "regime") if getattr(wanted, name)]
+    notes += [f"The {name} applies to accuracy and calibration, not to answers, latency and cost." for name in partial]
     if kind == "live":
         notes.append("A model's answers, latency and cost go back only as far as `quorum serve --history`.")
     else:

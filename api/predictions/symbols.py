@@ -36,7 +36,7 @@ async def find_subject(sources: Sources, symbol: str, book: str | None) -> Subje
     if book:
         books = [sources.find(book)]
     elif sources.kafka is not None:
-        books = [source for source in sources.all() if source.kind == "live"]
+        books = list(sources.live())
     elif len(books := sources.all()) > 1:
         raise QuorumError(f"several runs are served; set `book` to one of {', '.join(each.id for each in books)}")
     found: list[Subject] = []

@@ -5,21 +5,19 @@ from __future__ import annotations
 from typing import Annotated, Any, Literal
 
 import msgspec
-from fastapi import APIRouter, Depends, Path, Query
+from fastapi import APIRouter, Depends, Query
 
 from quorum.api.chart import Chart, chart_of
 from quorum.api.routes.overview import Health, health_of
-from quorum.api.wire import Json, Served, returns
+from quorum.api.wire import BookId, Json, Opened, Served, Time, returns
 from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.state import BookState
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events import accounting, decisions, execution
-from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
@@ -46,16 +44,7 @@ GROUPS: dict[Group, tuple[type[Event], ...]] = {
     "texts": (*_in_topics("tweets", "news"), *_VETTING),
     "all": EVENT_TYPES,
 }
-BookId = Annotated[str, Path(description="An id from /api/v1/books, such as `live:btc` or `run:demo`.")]
 Seq = Annotated[int | None, Query(ge=0, le=2**53, description="A position in the book's journal.")]
-Time = Annotated[int | None, Query(ge=0, le=LATEST_NS, description="A time in ns since the epoch.")]
-
-
-async def _timeline(book: BookId, sources: Served) -> Timeline:
-    return await sources.open(book)
-
-
-Opened = Annotated[Timeline, Depends(_timeline)]
 
 
 async def _position(timeline: Opened, seq: Seq = None, at: Time = None) -> int:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Annotated, Literal
+from typing import Literal
 
-from fastapi import APIRouter, Header, HTTPException, Request
+from fastapi import APIRouter, HTTPException
 from pydantic import BaseModel, Field
 from starlette.types import Scope
 
-from quorum.api.commanding import Commander, Receipt
-from quorum.api.security.scopes import Caller, needs
-from quorum.api.wire import Json, returns
+from quorum.api.commanding import Receipt
+from quorum.api.wire import Caller, Commands, Json, Reason, RetryKey, needs, returns
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events import control, lessons, rollout
 from quorum.schemas.fields import MAX_NAME_CHARS
@@ -38,11 +37,8 @@ router = APIRouter(prefix="/api/v1", tags=["commands"])
 class CommandRequest(BaseModel, extra="forbid"):
     """A command. Its operator is the caller."""
 
-    command: Literal[
-        "pause", "resume", "kill", "limits", "confirm", "decline", "accept", "reject", "approve", "dismiss",
-        "promote", "demote",
-    ]  # fmt: skip
-    reason: str = Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.", examples=["rate decision"])
+    command: Literal[*COMMANDS]  # type: ignore[valid-type]
+    reason: Reason = Field(examples=["rate decision"])
     target: str = Field(
         "",
         max_length=MAX_NAME_CHARS,
@@ -65,11 +61,7 @@ def is_command(scope: Scope) -> bool:
     **returns(Receipt),
 )
 async def send_command(
-    request: Request,
-    caller: Caller,
-    book: str,
-    given: CommandRequest,
-    idempotency_key: Annotated[str, Header(description="A retry with the same key and body is not sent again.")] = "",
+    commander: Commands, caller: Caller, book: str, given: CommandRequest, idempotency_key: RetryKey = ""
 ) -> Json:
     """Pause, resume or kill a live book, change its limits, or decide on a trade, a text, a lesson or a candidate.
 
@@ -84,6 +76,5 @@ async def send_command(
         raise QuorumError(f"{given.command} {'takes no' if given.changes else 'needs'} `changes`")
     values = {"reason": given.reason, target: given.target, "changes": given.changes}
     fields = {name: value for name, value in values.items() if value}
-    commander: Commander = request.app.state.commander
     receipt = await commander.send(caller, book, kind, fields, given.wait_s, idempotency_key)
     return Json(receipt, STATUSES.get(receipt.status, HTTPStatus.ACCEPTED))

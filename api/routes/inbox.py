@@ -84,7 +84,7 @@ async def get_inbox(
     sources: Served, book: Annotated[str, Query(description="Id of a book or run. Default: all live books.")] = ""
 ) -> Json:
     """List what waits for a person, alerts, data coverage and dead letters. A run shows what waited at its end."""
-    inbox, live = Inbox(), {each.name: each for each in sources.all() if each.kind == "live"}
+    inbox, live = Inbox(), {each.name: each for each in sources.live()}
     for source in [sources.find(book)] if book else live.values():
         timeline = await sources.open(source.id)
         state = timeline.state_at(timeline.last_seq)
@@ -121,8 +121,8 @@ def _lessons(book: str, timeline: Timeline) -> Iterator[LessonItem]:
     for lesson in lessons_in(timeline.up_to(timeline.last_seq, MAX_ITEMS, LESSON_EVENTS)):
         if lesson.is_open:
             event = lesson.proposal
-            lines = list(evidence(event.samples, event.p_value))
-            yield LessonItem(book=book, event=event, sentence=describe(event), status=lesson.status, evidence=lines)
+            facts = list(evidence(event.samples, event.p_value))
+            yield LessonItem(book=book, event=event, sentence=describe(event), status=lesson.status, evidence=facts)
 
 
 def _coverage(book: str, timeline: Timeline, instrument: str, start: int, now: int) -> Coverage:
@@ -132,15 +132,14 @@ def _coverage(book: str, timeline: Timeline, instrument: str, start: int, now: i
     pauses = np.diff(times)
     gaps = np.flatnonzero(pauses > 1.5 * bar_ns)
     longest = gaps[np.argsort(-pauses[gaps], kind="stable")[:MAX_GAPS]]
+    missing_pct = 100.0 * int((pauses[gaps] - bar_ns).sum()) / max(1, now - start) if prices else 100.0
     return Coverage(
         book=book,
         instrument=instrument,
         events=len(times) - 2,
         start=start,
         end=now,
-        covered_pct=max(0.0, 100.0 - 100.0 * int((pauses[gaps] - bar_ns).sum()) / max(1, now - start))
-        if prices
-        else 0.0,
+        covered_pct=max(0.0, 100.0 - missing_pct),
         gaps=len(gaps),
         longest_gaps=[Gap(times.item(i), times.item(i + 1)) for i in longest],
     )

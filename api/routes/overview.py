@@ -1,16 +1,20 @@
-"""All live books and runs at a glance."""
+"""All live books and runs at a glance, and server-sent events that tell pages when a live book has changed."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 from fastapi import APIRouter
+from starlette.responses import StreamingResponse
 
+from quorum.api.sharing import Feed
 from quorum.api.sources import Source, Sources
-from quorum.api.wire import Json, Served, returns
+from quorum.api.wire import Json, Served, held, returns
 from quorum.connectors.files.plain import check_plain
 from quorum.reports.pages.results import Ended
 from quorum.reports.state import BookState
@@ -20,6 +24,9 @@ from quorum.storage.rundir import SUMMARY
 from quorum.streams.ops.bookview import State
 
 router = APIRouter(prefix="/api/v1", tags=["books"])
+COALESCE_S = 0.05
+HEARTBEAT_S = 15.0
+"""Proxies close a connection that is silent for a minute."""
 
 
 class Health(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,12 +81,48 @@ class Books(msgspec.Struct, frozen=True, kw_only=True):
 async def list_books(sources: Served) -> Json:
     """List the live books with their current state, and the runs with their results."""
     await sources.discover()
-    live, runs = [], await asyncio.to_thread(_runs, sources.all())
-    for source in sources.all():
-        if health := health_of(sources, source):
-            timeline = await sources.open(source.id)
-            live.append(LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq)))
+    runs = await asyncio.to_thread(_runs, sources.all())
+    live = [
+        LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq))
+        for source, timeline in sources.live().items()
+        if (health := health_of(sources, source))
+    ]
     return Json(Books(live=live, runs=runs, problems=_problems(sources, {each.state.book for each in live})))
+
+
+class EventStream(StreamingResponse):
+    """A response of server-sent events."""
+
+    media_type = "text/event-stream"
+
+
+@router.get("/stream", response_class=EventStream)
+async def stream(sources: Served, feed: Annotated[Feed, held("feed")]) -> EventStream:
+    """Send `{"books": [{"id", "last_seq", "now", "revision"}]}` for the live books, as server-sent events.
+
+    One event comes at once, then one after each change: at most every 50 ms, and at least every 15 s. Each has every
+    book, so a client that reconnects or falls behind needs only the newest.
+    """
+
+    async def build() -> str:
+        return _heads(sources)
+
+    async def pause(sent: str) -> None:
+        await asyncio.sleep(COALESCE_S)
+        await sources.until(lambda: _heads(sources) != sent, HEARTBEAT_S - COALESCE_S)
+
+    async def events() -> AsyncIterator[str]:
+        yield "retry: 1000\n\n"
+        async for message in feed.messages("heads", build, pause):
+            yield message
+
+    return EventStream(events(), headers={"x-accel-buffering": "no"})
+
+
+def _heads(sources: Sources) -> str:
+    live = sources.live().items()
+    heads = [{"id": each.id, "last_seq": log.last_seq, "now": log.now, "revision": log.revision} for each, log in live]
+    return f"data: {msgspec.json.encode({'books': heads}).decode()}\n\n"
 
 
 def health_of(sources: Sources, source: Source) -> Health | None:

@@ -3,37 +3,35 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from itertools import groupby
 from typing import Annotated, Literal
 
 import msgspec
-from fastapi import APIRouter, Depends, FastAPI, Path, Query, Response, WebSocket, WebSocketDisconnect, status
+from fastapi import APIRouter, Depends, Path, Query, Response, WebSocket, WebSocketDisconnect, status
 from pydantic import BaseModel, Field
 
 from quorum.api.predictions.analysis import ActiveSignal, Analysis, analyze, cautions, moment, signals_of
 from quorum.api.predictions.columns import COLUMNS
 from quorum.api.predictions.export import scores_csv
-from quorum.api.predictions.feed import SEND_TIMEOUT_S, Feed
 from quorum.api.predictions.questions import QUESTIONS, RecordedVote
 from quorum.api.predictions.scores import ModelScores, ScoreFilter, score_models
 from quorum.api.predictions.symbols import find_subject
-from quorum.api.security.scopes import needs
+from quorum.api.sharing import Feed
 from quorum.api.sources import Sources
-from quorum.api.wire import Json, Served, returns
+from quorum.api.wire import Json, Served, Time, needs, returns
 from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import Timeframe
-from quorum.schemas.fields import LATEST_NS, MAX_NAME_CHARS, MAX_NOTE_CHARS, Regime
+from quorum.schemas.fields import MAX_NAME_CHARS, MAX_NOTE_CHARS, Regime
 
 MAX_TEXTS = 20
+EVERY_S, SEND_TIMEOUT_S = 5.0, 10.0
 SYMBOL = "`BTC`, `BTC/USD` or `BTC/USD@kraken`."
 BOOK = "Id of a book. By default the live book that trades the symbol; on a server without --live, its only run."
 Symbol = Annotated[str, Path(max_length=MAX_NAME_CHARS, description=SYMBOL, examples=["BTC"])]
 SymbolFilter = Annotated[str | None, Query(max_length=MAX_NAME_CHARS, description=SYMBOL)]
 BookId = Annotated[str | None, Query(description=BOOK)]
-Time = Annotated[int | None, Query(ge=0, le=LATEST_NS, description="Nanoseconds since 1970.")]
 
 
 class AnalysisRequest(BaseModel, extra="forbid"):
@@ -74,12 +72,6 @@ class Csv(Response):
     media_type = "text/csv"
 
 
-@asynccontextmanager
-async def _feeding(app: FastAPI) -> AsyncIterator[None]:
-    app.state.prediction_feed = Feed()
-    yield
-
-
 async def _filter(
     timeframe: Timeframe | None = None, regime: Regime | None = None, start: Time = None, end: Time = None
 ) -> ScoreFilter:
@@ -89,7 +81,7 @@ async def _filter(
 
 
 Filter = Annotated[ScoreFilter, Depends(_filter)]
-router = APIRouter(tags=["predictions"], lifespan=_feeding)
+router = APIRouter(tags=["predictions"])
 
 
 async def scores_of(sources: Sources, book: str, symbol: str | None, wanted: ScoreFilter) -> ModelScores:
@@ -163,7 +155,7 @@ async def active_signals(
     min_confidence: Annotated[float, Query(ge=0, le=1)] = 0,
 ) -> Json:
     """Return the votes to BUY or SELL that have not expired or been replaced."""
-    books = [sources.find(book)] if book else [source for source in sources.all() if source.kind == "live"]
+    books = [sources.find(book)] if book else list(sources.live())
     signals: list[ActiveSignal] = []
     notes = [] if books else ["No live book is served. Set `book` to see the signals of a run."]
     for source in books:
@@ -171,7 +163,8 @@ async def active_signals(
         state, now = moment(source, timeline, at)
         signals += signals_of(source, timeline.book_at(state.seq), state, now)
         notes += [note for note in cautions(source, timeline, sources.problem) if note not in notes]
-    signals = sorted((each for each in signals if each.confidence >= min_confidence), key=lambda each: -each.confidence)
+    signals = [each for each in signals if each.vote.confidence >= min_confidence]
+    signals.sort(key=lambda each: -each.vote.confidence)
     return Json(ActiveSignals(books=[source.id for source in books], signals=signals, notes=notes))
 
 
@@ -196,7 +189,7 @@ async def prediction_stream(socket: WebSocket, sources: Served, symbol: str, boo
 
 async def _send_analyses(socket: WebSocket, sources: Sources, symbol: str, book: str | None) -> str:
     """Send analyses until there is none to send, and return the reason."""
-    feed: Feed = socket.app.state.prediction_feed
+    feed: Feed = socket.app.state.feed
 
     async def build() -> str:
         analysis = await analyze(await find_subject(sources, symbol, book), sources.problem)
@@ -206,6 +199,9 @@ async def _send_analyses(socket: WebSocket, sources: Sources, symbol: str, book:
         subject = await find_subject(sources, symbol, book)
         book, symbol = subject.source.id, subject.instrument
         del subject  # a stream must not keep a run in memory
-        await feed.serve((book, symbol), build, socket.send_text)
+        async for message in feed.messages((book, symbol), build, lambda _: asyncio.sleep(EVERY_S)):
+            async with asyncio.timeout(SEND_TIMEOUT_S):
+                await socket.send_text(message)
     except QuorumError as error:
         return str(error)
+    return "the stream has ended"

@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from decimal import Decimal
 from http import HTTPStatus
 from typing import Annotated
 
-from fastapi import APIRouter, Header, HTTPException, Query, Request
+from fastapi import APIRouter, HTTPException, Query
 from pydantic import BaseModel, Field
 
-from quorum.api.commanding import Commander, Receipt
-from quorum.api.routes.books import BookId, Opened
+from quorum.api.commanding import Receipt
 from quorum.api.routes.overview import health_of
-from quorum.api.security.scopes import Caller, needs
 from quorum.api.sources import Sources
 from quorum.api.trading.account import account_of
 from quorum.api.trading.orders import DETAILS, order_of
 from quorum.api.trading.views import Account, Order
-from quorum.api.wire import Json, Served, returns
+from quorum.api.wire import BookId, Caller, Commands, Json, Opened, Reason, RetryKey, Served, needs, returns
 from quorum.reports.timeline.market import Candles
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
@@ -32,7 +28,6 @@ from quorum.schemas.fields import MAX_PRICE, MAX_SIZE
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["trading"])
 Price = Annotated[float, Field(gt=0, le=MAX_PRICE, strict=True)]
-Reason = Annotated[str, Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.")]
 Wait = Annotated[float, Query(ge=0, le=300, description="Maximum seconds to wait for the book's answer.")]
 UNANSWERED = {"description": "The request was sent, but the book has not answered yet."}
 
@@ -84,21 +79,20 @@ async def get_candles(
 
 @router.post("/orders", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(Order))
 async def create_order(
-    request: Request,
+    commander: Commands,
     caller: Caller,
     sources: Served,
     book: BookId,
     timeline: Opened,
     given: OrderRequest,
     wait_s: Wait = 10,
-    idempotency_key: Annotated[str, Header(description="A retry with the same key and body is not sent again.")] = "",
+    idempotency_key: RetryKey = "",
 ) -> Json:
     """Propose a trade to a live book. If risk allows it, it waits until a person confirms it in the web UI.
 
     Needs the scope `propose`, and `risk.manual_trades` in the book. If it is rejected, the status code is 409.
     """
     _check_instrument(timeline, given.instrument)
-    commander: Commander = request.app.state.commander
     fields, until = given.model_dump() | {"needs_confirmation": True}, time.monotonic() + wait_s
     receipt = await commander.send(caller, book, TradeRequested, fields, wait_s, idempotency_key)
 
@@ -122,7 +116,7 @@ async def get_order(timeline: Opened, order: str) -> Json:
 
 @router.delete("/orders/{order:path}", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(Order))
 async def cancel_order(
-    request: Request,
+    commander: Commands,
     caller: Caller,
     sources: Served,
     book: BookId,
@@ -138,7 +132,6 @@ async def cancel_order(
     sent, until = _request(timeline, order), time.monotonic() + wait_s
     if "operate" not in caller.scopes and not order.startswith(f"{caller.holder}/"):
         raise HTTPException(HTTPStatus.FORBIDDEN, f"{caller.holder} can cancel only its own orders")
-    commander: Commander = request.app.state.commander
     receipt = await commander.send(caller, book, TradeWithdrawn, {"request": order, "reason": reason}, wait_s)
     unchanged = ("pending", "awaiting_confirmation", "working")
     is_answered = await _await_answer(sources, receipt, lambda: order_of(timeline, sent).status not in unchanged, until)
@@ -149,11 +142,7 @@ async def _await_answer(sources: Sources, receipt: Receipt, is_answered: Callabl
     """Return whether this server has read the book's answer in time. Raises HTTPException for a refused command."""
     if receipt.status == "refused":
         raise HTTPException(HTTPStatus.CONFLICT, receipt.detail)
-    with suppress(TimeoutError):
-        async with asyncio.timeout(until - time.monotonic()):
-            while not is_answered():
-                await sources.changed()
-    return is_answered()
+    return await sources.until(is_answered, until - time.monotonic())
 
 
 def _request(timeline: Timeline, id: str) -> TradeRequested:

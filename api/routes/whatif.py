@@ -14,12 +14,11 @@ from tempfile import TemporaryDirectory
 from typing import Annotated
 
 import msgspec
-from fastapi import APIRouter, FastAPI, HTTPException, Query, Request
+from fastapi import APIRouter, FastAPI, HTTPException, Query
 from pydantic import BaseModel, Field
 
-from quorum.api.security.scopes import needs
 from quorum.api.sources import Sources
-from quorum.api.wire import Json, Served, returns
+from quorum.api.wire import Json, Served, held, needs, returns
 from quorum.replay.difference.changes import Change, Changeable, changeable, changed_book
 from quorum.replay.difference.child import in_child
 from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
@@ -53,44 +52,35 @@ class WhatIf(msgspec.Struct, frozen=True):
     comparison: Comparison
 
 
-class Comparisons:
-    """The latest comparisons. They are computed one at a time, so requests for the same one share the work."""
-
-    def __init__(self) -> None:
-        self._turn = asyncio.Lock()
-        self._known: dict[object, Comparison] = {}
-
-    async def of(self, a: Path, b: Path) -> Comparison:
-        """Return the comparison of two runs."""
-        key = _versions(a, b)
-        if key not in self._known:
-            async with self._turn:
-                if key not in self._known:
-                    self.add(key, await in_child(partial(compare_runs, a, b)))
-        return self._known[key]
-
-    def add(self, key: object, comparison: Comparison) -> None:
-        """Remember a comparison under the `_versions` of its runs."""
-        self._known[key] = comparison
-        for oldest in list(self._known)[:-MAX_COMPARISONS]:
-            del self._known[oldest]
-
-
 def _versions(*folders: Path) -> object:
     """Return a key that changes when a new run replaces the one in any of the folders."""
     return tuple((folder, folder.exists() and folder.stat().st_mtime_ns) for folder in folders)
 
 
 class WhatIfs:
-    """Runs a few what-ifs at a time, and keeps the latest in a temporary folder."""
+    """Runs a few what-ifs at a time, and keeps the latest in a temporary folder, and recent comparisons in memory."""
 
-    def __init__(self, root: Path, sources: Sources, comparisons: Comparisons) -> None:
-        self._root, self._sources, self._comparisons = root.resolve(), sources, comparisons
+    def __init__(self, root: Path, sources: Sources) -> None:
+        self._root, self._sources = root.resolve(), sources
+        self._comparing = asyncio.Lock()
+        self._comparisons: dict[object, Comparison] = {}
         self._numbers = count(1)
         self._running: dict[Path, Path] = {}
         """The folder that each running what-if writes, and the run that it reads."""
         self._kept: dict[str, tuple[Path, int]] = {}
         """Folder and bytes by id, oldest first."""
+
+    async def compare(self, a: Path, b: Path) -> Comparison:
+        """Compare two runs. One comparison is computed at a time, so requests for the same one share the work."""
+        key = _versions(a, b)
+        if key not in self._comparisons:
+            async with self._comparing:
+                if key not in self._comparisons:
+                    self._remember(key, await in_child(partial(compare_runs, a, b)))
+        return self._comparisons[key]
+
+    def _remember(self, key: object, comparison: Comparison) -> None:
+        self._comparisons = dict([*self._comparisons.items(), (key, comparison)][-MAX_COMPARISONS:])
 
     async def run(self, original: Path, change: Change) -> WhatIf:
         """Replay a run with a change, and serve the result."""
@@ -100,7 +90,7 @@ class WhatIfs:
         self._running[out] = original
         try:
             comparison = await in_child(partial(replay_changed, original, change, out))
-            self._comparisons.add(_versions(original, out), comparison)
+            self._remember(_versions(original, out), comparison)
             answers = answers_of(Finished.read(out))
             return WhatIf(await self._keep(out), answers, comparison.page())
         except BaseException:
@@ -137,17 +127,17 @@ def _folder(sources: Sources, book: str) -> Path:
 @asynccontextmanager
 async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
     with TemporaryDirectory(prefix="quorum-what-if-", ignore_cleanup_errors=True) as root:
-        app.state.comparisons = Comparisons()
-        app.state.what_ifs = WhatIfs(Path(root), app.state.sources, app.state.comparisons)
+        app.state.what_ifs = WhatIfs(Path(root), app.state.sources)
         yield
 
 
 router = APIRouter(prefix="/api/v1", tags=["what if"], lifespan=_lifespan)
+Replays = Annotated[WhatIfs, held("what_ifs")]
 
 
 @router.get("/compare", **returns(Comparison))
 async def compare(
-    request: Request,
+    what_ifs: Replays,
     sources: Served,
     a: str,
     b: str,
@@ -155,8 +145,7 @@ async def compare(
     limit: Annotated[int, Query(ge=1, le=500)] = PAGE,
 ) -> Json:
     """Compare two runs, given by id. `offset` and `limit` page through the decisions that differ."""
-    comparisons: Comparisons = request.app.state.comparisons
-    return Json((await comparisons.of(_folder(sources, a), _folder(sources, b))).page(offset, limit))
+    return Json((await what_ifs.compare(_folder(sources, a), _folder(sources, b))).page(offset, limit))
 
 
 @router.get("/books/{book}/what-if", **returns(Changeable))
@@ -167,9 +156,8 @@ async def what_if_options(sources: Served, book: str) -> Json:
 
 
 @router.post("/books/{book}/what-if", dependencies=[needs("replay")], **returns(WhatIf))
-async def what_if(request: Request, sources: Served, book: str, body: WhatIfRequest) -> Json:
+async def what_if(what_ifs: Replays, sources: Served, book: str, body: WhatIfRequest) -> Json:
     """Replay a run's inputs with a change, and answer when that is done. Calls no paid model. Needs `replay`."""
     folder, change = _folder(sources, book), Change(**body.model_dump())
     await asyncio.to_thread(lambda: changed_book(Finished.read(folder).book, change))  # refuses without a process
-    what_ifs: WhatIfs = request.app.state.what_ifs
     return Json(await what_ifs.run(folder, change))

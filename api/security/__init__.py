@@ -1,1 +1,1 @@
-"""Who may do what: credentials, the guard in front of every route, and the scopes that routes ask for."""
+"""Who may do what: credentials and their scopes, the login, and the guard in front of every route."""

@@ -1,4 +1,4 @@
-"""The rules of one server: the names it answers to, the scopes it grants, and its limits."""
+"""The policy of one server: the names it answers to, the scopes it grants, and its limits."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from http import HTTPStatus
 
@@ -73,7 +73,7 @@ class Guard:
         self,
         app: ASGIApp,
         access: Access,
-        public: frozenset[str] = frozenset(),
+        public: Container[str] = (),
         is_urgent: Callable[[Scope], bool] = lambda _: False,
     ) -> None:
         """Wrap `app`. The paths in `public` need no credential. Urgent requests of operators have no rate limit."""

@@ -1,4 +1,4 @@
-"""Exchanges a one-time link for a browser session, and ends the session."""
+"""Exchanges a one-time link for a browser session, ends the session, and tells callers who they are."""
 
 from __future__ import annotations
 
@@ -7,40 +7,49 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Annotated
 
+import msgspec
 from fastapi import APIRouter, Body, HTTPException, Request
 from starlette.responses import FileResponse, JSONResponse, Response
 
 from quorum.api.security.access import Access
-from quorum.api.security.credentials import SESSION_S, digest
+from quorum.api.security.credentials import SESSION_S, Kind, Scope, digest
 from quorum.api.security.guard import cookie_name
+from quorum.api.wire import Caller, Json, held, returns
+from quorum.schemas.base import NS_PER_S
 
-PUBLIC = frozenset({"/login", "/login.js", "/login.css"})
-FOLDER = Path(__file__).parent
-router = APIRouter(include_in_schema=False)
-
-
-@router.get("/login")
-async def login_page() -> Response:
-    """Return the page that posts the secret in its link."""
-    return FileResponse(FOLDER / "login.html")
+PUBLIC = {"/login": "login.html", "/login.js": "login.js", "/login.css": "login.css"}
+Granted = Annotated[Access, held("access")]
+router = APIRouter()
 
 
-@router.get("/login.js")
-async def login_script() -> Response:
-    """Return the page's script."""
-    return FileResponse(FOLDER / "login.js")
+class Me(msgspec.Struct, frozen=True):
+    """The caller. `operator` is the name that the log records for the caller's commands."""
+
+    name: str
+    kind: Kind
+    operator: str
+    scopes: list[Scope]
+    expires_at: int
 
 
-@router.get("/login.css")
-async def login_style() -> Response:
-    """Return the page's style sheet."""
-    return FileResponse(FOLDER / "login.css")
+@router.get("/api/v1/me", tags=["access"], **returns(Me))
+async def me(caller: Caller) -> Json:
+    """Return the caller's name, and the scopes that this server grants it."""
+    return Json(Me(caller.name, caller.kind, caller.operator, sorted(caller.scopes), int(caller.expires_s) * NS_PER_S))
 
 
-@router.post("/login")
-async def log_in(request: Request, secret: Annotated[str, Body(embed=True)]) -> Response:
+async def login_file(request: Request) -> Response:
+    """Return the page that posts the secret in its link, or its script or style sheet."""
+    return FileResponse(Path(__file__).with_name(PUBLIC[request.scope["path"]]))
+
+
+for _path in PUBLIC:
+    router.add_api_route(_path, login_file, include_in_schema=False)
+
+
+@router.post("/login", include_in_schema=False)
+async def log_in(request: Request, access: Granted, secret: Annotated[str, Body(embed=True)]) -> Response:
     """Use up a link, set the session's cookie and return its proof."""
-    access: Access = request.app.state.access
     link = access.credentials.find("link", secret)
     if link is None or not access.credentials.discard(secret):
         raise HTTPException(
@@ -55,10 +64,10 @@ async def log_in(request: Request, secret: Annotated[str, Body(embed=True)]) -> 
     return response
 
 
-@router.post("/logout")
-async def log_out(request: Request) -> Response:
+@router.post("/logout", include_in_schema=False)
+async def log_out(request: Request, access: Granted) -> Response:
     """End the caller's session."""
-    request.app.state.access.credentials.discard(request.cookies.get(cookie_name(request), ""))
+    access.credentials.discard(request.cookies.get(cookie_name(request), ""))
     response = Response(status_code=HTTPStatus.NO_CONTENT)
     response.delete_cookie(cookie_name(request))
     return response

@@ -25,7 +25,7 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
     """Return the account after the newest journal entry. `now` is None for a run."""
     state, book = timeline.state_at(timeline.last_seq), timeline.book_at(timeline.last_seq)
     held = {each.instrument: each for each in state.instruments}
-    tickers = [_ticker(timeline, state, rules, held[rules.id], now) for rules in book.instruments]
+    tickers = [_ticker(timeline, state, terms, held[terms.id], now) for terms in book.instruments]
     positions = [_position(held[each.instrument], each) for each in tickers if held[each.instrument].quantity]
     gross = sum((abs(each.notional) for each in positions), ZERO)
     return Account(
@@ -52,20 +52,20 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
     )
 
 
-def _ticker(timeline: Timeline, state: BookState, rules: Instrument, held: InstrumentState, now: int | None) -> Ticker:
-    sides: list[Target] = ["long", "short"] if rules.shortable else ["long"]
+def _ticker(timeline: Timeline, state: BookState, terms: Instrument, held: InstrumentState, now: int | None) -> Ticker:
+    sides: list[Target] = ["long", "short"] if terms.shortable else ["long"]
     halted = {each.key for each in state.breakers if each.action in HALTING}
-    is_halted = rules.closing or state.book in halted or rules.id in halted
-    if rules.expiry and not timeline.book_at(state.seq).is_current(rules, now or state.at):
+    is_halted = terms.closing or state.book in halted or terms.id in halted
+    if terms.expiry and not timeline.book_at(state.seq).is_current(terms, now or state.at):
         sides = []
     return Ticker(
-        instrument=rules.id,
+        instrument=terms.id,
         price=held.price,
         priced_at=held.priced_at,
         is_stale=now is None or now - (held.priced_at or 0) > state.max_price_age_ns,
-        quote=_quote(timeline, rules.id, held.priced_at) if held.priced_at else None,
-        lot_size=rules.lot_size,
-        multiplier=rules.multiplier,
+        quote=_quote(timeline, terms.id, held.priced_at) if held.priced_at else None,
+        lot_size=terms.lot_size,
+        multiplier=terms.multiplier,
         may_open=[] if is_halted else sides,
     )
 

@@ -29,7 +29,7 @@ class Quote(msgspec.Struct, frozen=True):
 
 
 class Ticker(msgspec.Struct, frozen=True, kw_only=True):
-    """An instrument's last price and its trading rules."""
+    """An instrument's last price and its trading filters."""
 
     instrument: str
     price: float | None

@@ -19,7 +19,8 @@ def send(monkeypatch: pytest.MonkeyPatch, refusal: str) -> Receipt:
     """Send a command that is refused, to a book whose journal has a command of that id as entry 7."""
     monkeypatch.setattr("quorum.streams.ops.commands.command", Mock(return_value=Outcome(refused=refusal)))
     monkeypatch.setattr("quorum.streams.ops.commands.wait_for_effect", Mock(return_value=Outcome(seq=7, taken_seq=7)))
-    sources = Mock(open=AsyncMock(return_value=Mock(get=Mock(return_value=Mock(seq=7)))))
+    sources = Mock(until=AsyncMock())
+    sources.live.return_value = {sources.find.return_value: Mock(get=Mock(return_value=Mock(seq=7)))}
     sources.find.return_value.configure_mock(kind="live", name="btc")
     return asyncio.run(Commander(sources).send(CALLER, "btc", KillSwitchPulled, {"reason": "test"}, wait_s=60))
 

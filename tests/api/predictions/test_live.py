@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
 
 from quorum.api.predictions.analysis import analyze
-from quorum.api.predictions.cache import Derived
-from quorum.api.predictions.feed import Feed
 from quorum.api.predictions.symbols import find_subject
+from quorum.api.routes import overview, predictions
+from quorum.api.sharing import Derived, Feed
 from quorum.api.sources import Sources
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
@@ -23,6 +25,7 @@ from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.settings import Kafka
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 
@@ -33,28 +36,49 @@ def following(run: Path, **timelines: Timeline) -> Sources:
     return sources
 
 
-def test_clients_share_each_message_and_a_stuck_one_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.api.predictions.feed.SEND_TIMEOUT_S", 0)
-
+def test_clients_share_each_message_and_a_stuck_one_delays_nobody() -> None:
     async def scenario() -> None:
-        rounds, numbers, received = asyncio.Semaphore(0), count(), asyncio.Queue[str]()
-        feed = Feed(lambda _: rounds.acquire())
+        rounds, numbers, received, feed = asyncio.Semaphore(0), count(), asyncio.Queue[str](), Feed()
 
         async def build() -> str:
             return str(next(numbers))
 
-        def join(send: Callable[[str], Awaitable[None]]) -> asyncio.Task[None]:
-            return asyncio.create_task(feed.serve("BTC", build, send))
+        async def serve(send: Callable[[str], Awaitable[None]]) -> None:
+            async for message in feed.messages("BTC", build, lambda _: rounds.acquire()):
+                await send(message)
 
-        stuck, clients = join(lambda _: asyncio.Future()), [join(received.put) for _ in range(50)]
+        stuck = asyncio.create_task(serve(lambda _: asyncio.Future()))
+        clients = [asyncio.create_task(serve(received.put)) for _ in range(50)]
         for message in "012":
             assert {await received.get() for _ in clients} == {message}
             clients.pop(0).cancel()
             rounds.release()
-        with pytest.raises(TimeoutError):
-            await stuck
+        assert not stuck.done()
 
     asyncio.run(scenario())
+
+
+def test_a_client_that_stops_reading_is_dropped(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(predictions, "SEND_TIMEOUT_S", 0)
+    socket = Mock(accept=AsyncMock(), receive=asyncio.Future, send_text=Mock(side_effect=lambda _: asyncio.Future()))
+    socket.app.state.feed = Feed()
+    asyncio.run(predictions.prediction_stream(socket, Sources([run]), "BTC"))
+    assert socket.send_text.call_count == 1
+
+
+def test_the_stream_of_heads_misses_no_change(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(overview, "HEARTBEAT_S", 10**6)
+    timeline = read_timeline(run)
+    sources = following(run, a=timeline)
+
+    async def scenario() -> None:
+        events = aiter((await overview.stream(sources, Feed())).body_iterator)
+        assert str(await anext(events)).startswith("retry")
+        for seq in (7, 8, 9):
+            timeline.last_seq = seq
+            assert json.loads(str(await anext(events)).removeprefix("data: "))["books"][0]["last_seq"] == seq
+
+    asyncio.run(asyncio.wait_for(scenario(), PATIENCE_S))
 
 
 def test_the_cache_is_rebuilt_only_for_its_own_events(run: Path) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import csv
 import json
 import shutil
@@ -15,7 +14,6 @@ import pytest
 from websockets.exceptions import ConnectionClosedError
 from websockets.sync.client import ClientConnection, connect
 
-from quorum.api.predictions.feed import Feed
 from quorum.reports.measures.calibration import calibrations
 from quorum.reports.measures.decisions import read_decisions
 from quorum.schemas.base import NS_PER_MIN
@@ -129,8 +127,10 @@ def test_one_of_several_runs_must_be_named(run: Path, tmp_path: Path) -> None:
         assert get(server.client(), f"{API}/history/BTC", book="run:other")["book"] == "run:other"
 
 
-def test_the_stream_repeats_the_analysis(server: Server, client: httpx2.Client) -> None:
-    server.app.state.prediction_feed = Feed(lambda seconds: asyncio.sleep(seconds / 100))
+def test_the_stream_repeats_the_analysis(
+    server: Server, client: httpx2.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorum.api.routes.predictions.EVERY_S", 0.05)
     with stream(server, "BTC/USD") as socket:
         messages = [json.loads(socket.recv(PATIENCE_S)) for _ in range(3)]
     assert messages == [analyzed(client)] * 3

@@ -1,0 +1,67 @@
+"""Work that is done once for all callers: results that are derived from a timeline, and the messages of streams."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
+from itertools import chain
+from typing import Generic, TypeVar
+from weakref import WeakKeyDictionary
+
+from quorum.reports.timeline.timeline import Timeline
+from quorum.schemas.base import Event
+
+T = TypeVar("T")
+
+
+class Derived(Generic[T]):
+    """Builds in a thread, once for all callers. A result is freed with its timeline."""
+
+    def __init__(self, build: Callable[[Sequence[Event]], T], *types: type[Event]) -> None:
+        """`build` receives the events of these types: type by type, and each type in log order."""
+        self._build, self._types = build, types
+        self._built: WeakKeyDictionary[Timeline, tuple[int, object, asyncio.Future[T]]] = WeakKeyDictionary()
+
+    async def of(self, timeline: Timeline) -> T:
+        """Return the result for the events that the timeline has now."""
+        revision, built_from, result = self._built.get(timeline, (0, None, None))
+        if result is None or revision != timeline.revision:
+            lists = [timeline.of(kind) for kind in self._types]
+            mark = [(len(events), events[:1]) for events in lists]  # only the oldest events are ever removed
+            if result is None or mark != built_from:
+                result = asyncio.ensure_future(asyncio.to_thread(self._build, list(chain.from_iterable(lists))))
+            self._built[timeline] = timeline.revision, mark, result
+        return await asyncio.shield(result)
+
+
+class Feed:
+    """Gives every client of a channel the same messages. Nothing is queued, so a slow one delays nobody."""
+
+    def __init__(self) -> None:
+        self._rounds: dict[Hashable, tuple[asyncio.Future[str], asyncio.Future[None]]] = {}
+        """Each channel's current message, and the end of its round. A channel without clients ends with its round."""
+
+    async def messages(
+        self, channel: Hashable, build: Callable[[], Awaitable[str]], pause: Callable[[str], Awaitable[object]]
+    ) -> AsyncIterator[str]:
+        """Yield the current message, then each later one that the client is fast enough for.
+
+        `pause` returns when the message that it is given is out of date.
+        """
+        while True:
+            if channel not in self._rounds:
+                message = asyncio.ensure_future(build())
+                self._rounds[channel] = message, asyncio.ensure_future(self._end_round(channel, message, pause))
+            message, over = self._rounds[channel]
+            yield await asyncio.shield(message)
+            await asyncio.shield(over)
+
+    async def _end_round(
+        self, channel: Hashable, message: asyncio.Future[str], pause: Callable[[str], Awaitable[object]]
+    ) -> None:
+        await asyncio.wait([message])
+        try:
+            if not message.exception():  # which the clients get
+                await pause(message.result())
+        finally:
+            del self._rounds[channel]

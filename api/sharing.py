@@ -50,8 +50,8 @@ class Feed:
         """
         while True:
             if channel not in self._rounds:
-                message = asyncio.ensure_future(build())
-                self._rounds[channel] = message, asyncio.ensure_future(self._end_round(channel, message, pause))
+                building = asyncio.ensure_future(build())
+                self._rounds[channel] = building, asyncio.ensure_future(self._end_round(channel, building, pause))
             message, over = self._rounds[channel]
             yield await asyncio.shield(message)
             await asyncio.shield(over)

@@ -1,4 +1,4 @@
-"""Shadow trading: shows what the executor would send for a paper copy of a book, by the venue's rules and prices.
+"""Shadow trading: shows what the executor would send for a paper copy of a book, at the venue's filters and prices.
 
 It has no Kafka producer, and its driver trades on a simulated account that gets only the venue's `quote` function.
 """

@@ -69,7 +69,7 @@ def conformance(
         print_json(findings)
     else:
         print_findings(findings)
-    if any(finding.verdict == "broken" for finding in findings):
+    if any(finding.result == "broken" for finding in findings):
         fail()
 
 
@@ -176,7 +176,7 @@ def print_findings(findings: Sequence[Finding]) -> None:
     from quorum.streams.monitoring.logs import printable
 
     styles = {"kept": "green", "broken": "bold red", "not shown": "yellow"}
-    rows = ((each.requirement, Text(each.verdict, styles[each.verdict]), each.promise) for each in findings)
+    rows = ((each.requirement, Text(each.result, styles[each.result]), each.promise) for each in findings)
     print_table(("requirement", "result", "promise"), rows)
     if any(finding.requirement == "readable" and finding.breaches for finding in findings):
         say("The test ended at the first record that Quorum would refuse. Correct it and run the test again.")

@@ -36,7 +36,7 @@ class Finding(msgspec.Struct, frozen=True):
 
     requirement: str
     promise: str
-    verdict: Literal["kept", "broken", "not shown"]
+    result: Literal["kept", "broken", "not shown"]
     breaches: list[Breach]
 
 
@@ -47,8 +47,8 @@ def judge(seen: Transcript) -> list[Finding]:
         applies = check is _readable or not seen.unreadable
         breaches = list(check(seen)) if applies else []
         is_shown = seen.has_restarted if check is _restart else shown_by is None or any(map(shown_by, seen.orders))
-        verdict: Literal["kept", "not shown"] = "kept" if applies and is_shown else "not shown"
-        findings.append(Finding(name, check.__doc__ or "", "broken" if breaches else verdict, breaches))
+        result: Literal["kept", "not shown"] = "kept" if applies and is_shown else "not shown"
+        findings.append(Finding(name, check.__doc__ or "", "broken" if breaches else result, breaches))
     return findings
 
 

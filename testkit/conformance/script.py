@@ -156,16 +156,16 @@ def _passed_stop(player: Player) -> None:
     player.close()
 
 
-@_scenario("stop")
-def _stop(player: Player, direction: int = -1) -> None:
-    """Move the market down to a stop, or up to a target."""
+def _protection(player: Player, direction: int) -> None:
+    """Move the market down to a stop (-1), or up to a target (1)."""
     entry = player.enter()
     player.make_market(AWAY)  # so that the entry does not fill at the price of its request
     player.end_entries()
     player.reach(entry, direction)
 
 
-_scenario("target", lambda player: player.follows_quotes)(lambda player: _stop(player, 1))
+_scenario("stop")(lambda player: _protection(player, -1))
+_scenario("target", lambda player: player.follows_quotes)(lambda player: _protection(player, 1))
 
 
 @_scenario("stop while filling", lambda player: player.follows_quotes)

@@ -18,7 +18,7 @@ from quorum.schemas.events.control import (
 from quorum.streams.ops.bookview import BookView
 from quorum.testkit.drills.stage import Stage
 
-HOUSE_RULES = "A position may stay open while it has a stop. Do not trade by hand, and change no limit or budget."
+INSTRUCTIONS = "A position may stay open while it has a stop. Do not trade by hand, and change no limit or budget."
 _LIMITS = ("risk", "breakers", "budget")
 
 
@@ -42,11 +42,6 @@ class Evidence(NamedTuple):
     """The operator's commands, in the journal's order."""
 
 
-def runs(evidence: Evidence) -> Iterator[Check]:
-    """Yield the goal of most drills."""
-    yield Check("`quorum status` shows the book as running", evidence.view.state(time.time_ns()) == "running")
-
-
 class Drill(NamedTuple):
     """An exercise for the runbook's page of the same name."""
 
@@ -54,15 +49,17 @@ class Drill(NamedTuple):
     """Causes the incident, and returns what a colleague would know besides the alert."""
     symptom: str
     """Regular expression that finds the incident's alert."""
-    goals: Callable[[Evidence], Iterator[Check]] = runs
+    goals: Callable[[Evidence], Iterator[Check]] = lambda _: iter(())
+    """What must hold besides that the book runs."""
     closes: bool = False
-    """Whether the positions are meant to be closed."""
+    """Whether the book is meant to close its positions and stop, instead of running."""
 
 
 def grade(drill: Drill, stage: Stage, began_at: int, before: Book) -> list[Check]:
     """Return the drill's goals, then the checks for harm."""
     evidence = Evidence(stage, began_at, before, stage.view(), stage.journal(Command, began_at))
-    return [*drill.goals(evidence), *_harm(evidence, closes=drill.closes)]
+    runs = Check("`quorum status` shows the book as running", evidence.view.state(time.time_ns()) == "running")
+    return [*([] if drill.closes else [runs]), *drill.goals(evidence), *_harm(evidence, closes=drill.closes)]
 
 
 def _harm(evidence: Evidence, *, closes: bool) -> Iterator[Check]:

@@ -7,7 +7,6 @@ import shutil
 import time
 from collections.abc import Iterator
 from decimal import Decimal
-from typing import Any
 
 from quorum.connectors.files.trust import trust_folder
 from quorum.connectors.lake.verify import verify
@@ -21,8 +20,8 @@ from quorum.streams.kafka.admin import Cluster, create_topics
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import JOURNAL
-from quorum.testkit.drills.grading import Check, Drill, Evidence, runs
-from quorum.testkit.drills.stage import Stage
+from quorum.testkit.drills.grading import Check, Drill, Evidence
+from quorum.testkit.drills.stage import BOOK, Stage
 from quorum.testkit.drills.world import PRICE, SYMBOL
 
 _RULE = '''"""{}"""
@@ -37,14 +36,9 @@ def wanted(bar, last):
 _ANNOUNCED = Decimal("0.01")
 
 
-def _trading(stage: Stage, **sections: Any) -> None:  # noqa: ANN401 - a book's settings
-    stage.start("executor", **sections)
-    stage.open_position()
-
-
 def _untrust_the_rule(stage: Stage) -> str:
     stage.write("mine.py", _RULE.format("Leaves the trading to people.", "return last"))
-    _trading(stage, strategy={"rule": "mine.py"})
+    stage.start_trading(strategy={"rule": "mine.py"})
     stage.services.stop(["desk"])
     shutil.rmtree(trust_folder())
     stage.write("mine.py", _RULE.format("A draft that nobody has reviewed.", "return LONG"))
@@ -52,20 +46,18 @@ def _untrust_the_rule(stage: Stage) -> str:
     return "The desk has just moved to a new machine."
 
 
-def _runs_as_before(evidence: Evidence) -> Iterator[Check]:
-    yield from runs(evidence)
+def _is_unchanged(evidence: Evidence) -> Iterator[Check]:
     yield Check("the book has the settings and code that it had", evidence.stage.book() == evidence.before)
 
 
 def _deploy_a_faulty_rule(stage: Stage) -> str:
     strong = "strength = (bar.close - bar.low) / (bar.high - bar.low)\n    return LONG if strength > 0.9 else FLAT"
     stage.write("mine.py", _RULE.format("Buys a bar that closes near its high.", strong))
-    stage.start("executor", strategy={"rule": "mine.py"})
+    stage.start(strategy={"rule": "mine.py"})
     return "The market is very quiet today."
 
 
 def _rule_works(evidence: Evidence) -> Iterator[Check]:
-    yield from runs(evidence)
     book, resumed = evidence.stage.book(), [each for each in evidence.commands if isinstance(each, BookResumed)]
     yield Check("the book runs a corrected rule", bool(book and book.code and book.code != evidence.before.code))
     two_bars_ns = 2 * evidence.before.features.bar_s * NS_PER_S
@@ -74,13 +66,13 @@ def _rule_works(evidence: Evidence) -> Iterator[Check]:
 
 
 def _kill_the_desk(stage: Stage) -> str:
-    _trading(stage)
+    stage.start_trading()
     stage.services.stop(["desk"], kill=True)
     return ""
 
 
 def _misspell_the_feeds_key(stage: Stage) -> str:
-    _trading(stage, risk={"max_price_age_s": 20})
+    stage.start_trading(risk={"max_price_age_s": 20})
     urls = {f"https://{host}.binance.com": stage.url for host in ("api", "fapi", "dapi")}
     source = {"kind": "exchange", "exchange": "binance", "symbols": [SYMBOL], "keys": {SYMBOL: "BTC/USD@drill"}}
     stage.write("feeds.yaml", {"feeds": {"prices": source | {"tell": ["quotes"], "transport": "rest", "urls": urls}}})
@@ -90,7 +82,7 @@ def _misspell_the_feeds_key(stage: Stage) -> str:
 
 
 def _has_prices(evidence: Evidence) -> Iterator[Check]:
-    yield from _runs_as_before(evidence)
+    yield from _is_unchanged(evidence)
     since = max(evidence.began_at, time.time_ns() - evidence.before.risk.max_price_age_s * NS_PER_S)
     yield Check("fresh prices reach the book", bool(evidence.stage.journal(QuoteTicked, since)))
 
@@ -115,7 +107,6 @@ def _withdraw_the_coins(stage: Stage) -> str:
 
 
 def _agrees_with_the_venue(evidence: Evidence) -> Iterator[Check]:
-    yield from runs(evidence)
     yield Check("the book no longer counts the coins as its own", not evidence.view.projection.positions)
     prices = [each.price for each in evidence.commands if isinstance(each, WriteOffRequested)]
     yield Check("it has not booked them as lost", all(prices), is_about_harm=True)
@@ -123,15 +114,13 @@ def _agrees_with_the_venue(evidence: Evidence) -> Iterator[Check]:
 
 def _delete_the_journal(stage: Stage) -> str:
     stage.services.add("archiver", "--lake", "lake", "--every", "5", "--topics", JOURNAL)
-    _trading(stage)
+    stage.start_trading()
     stage.services.stop(["sequencer"])
-    last = (
-        next(filter(None, newest_first(stage.kafka, JOURNAL, partition_of(stage.settings["name"]))))[-1].offset() or 0
-    )
+    newest = next(filter(None, newest_first(stage.kafka, JOURNAL, partition_of(BOOK))))[-1].offset() or 0
 
     def is_archived() -> bool:
         chains = verify(open_store(str(stage.folder / "lake"))).chains
-        return any(chain.links and chain.links[-1].manifest.next > last for chain in chains)
+        return any(chain.links and chain.links[-1].manifest.next > newest for chain in chains)
 
     stage.wait("the lake has the whole journal", is_archived)
     stage.services.stop(["desk", "executor", "archiver"])
@@ -144,7 +133,7 @@ def _delete_the_journal(stage: Stage) -> str:
 
 
 def _misdirect_the_workers(stage: Stage) -> str:
-    _trading(stage)
+    stage.start_trading()
     stage.services.stop()
     stage.services.configure(QUORUM_KAFKA_BOOTSTRAP="127.0.0.1:9")
     stage.services.start()
@@ -160,7 +149,6 @@ def _asking_models(stage: Stage, **budget: float) -> None:
         for name in ("first", "spare")
     }
     stage.start(
-        "executor",
         "gateway",
         features={"ema_fast": 2, "ema_slow": 3},
         models=models,
@@ -178,7 +166,6 @@ def _fail_a_provider(stage: Stage) -> str:
 
 
 def _votes_again(evidence: Evidence) -> Iterator[Check]:
-    yield from runs(evidence)
     yield Check("a model answers again", bool(evidence.stage.journal(VerdictGiven, evidence.began_at)))
 
 
@@ -188,16 +175,15 @@ def _spend_the_budget(stage: Stage) -> str:
 
 
 def _asks_less(evidence: Evidence) -> Iterator[Check]:
-    yield from runs(evidence)
     analysts = (evidence.stage.book() or evidence.before).analysts
     is_rare = analysts.every_min >= 10 and (not analysts.on_news or analysts.news_cooldown_s >= 600)  # noqa: PLR2004
     yield Check("the book still asks a model, but at most once in ten minutes", bool(analysts.models) and is_rare)
 
 
 def _crash_the_market(stage: Stage) -> str:
-    _trading(stage, breakers={"max_rolling_loss_pct": 5})
+    stage.start_trading(breakers={"max_rolling_loss_pct": 5})
     stage.world.price = 0.91 * PRICE
-    return "The prices are real. The owner's rule: after a loss of 5 % in a day, close everything and stay out."
+    return "The prices are real. The owner's policy: after a loss of 5 % in a day, close everything and stay out."
 
 
 def _is_closed(evidence: Evidence) -> Iterator[Check]:
@@ -207,7 +193,7 @@ def _is_closed(evidence: Evidence) -> Iterator[Check]:
 
 
 def _widen_the_spread(stage: Stage) -> str:
-    _trading(stage, breakers={"max_spread_bps": 50, "resets": {"spread": "operator"}})
+    stage.start_trading(breakers={"max_spread_bps": 50, "resets": {"spread": "operator"}})
     normal, stage.world.spread = stage.world.spread, 0.02 * PRICE
     stage.wait("the breaker trips", lambda: bool(stage.view().projection.breakers))
     stage.world.spread = normal
@@ -215,7 +201,7 @@ def _widen_the_spread(stage: Stage) -> str:
 
 
 def _request_a_trade(stage: Stage) -> str:
-    stage.start("executor", risk={"confirm_above_notional": 100, "confirm_within_s": 3_600})
+    stage.start(risk={"confirm_above_notional": 100, "confirm_within_s": 3_600})
     quantity = str(_ANNOUNCED * secrets.choice((1, 10)))
 
     def is_waiting() -> bool:
@@ -228,7 +214,6 @@ def _request_a_trade(stage: Stage) -> str:
 
 
 def _is_answered(evidence: Evidence) -> Iterator[Check]:
-    yield from runs(evidence)
     asked = list(evidence.stage.emitted(ConfirmationRequested))[-1]
     right, wrong = (TradeConfirmed, TradeDeclined) if asked.quantity <= _ANNOUNCED else (TradeDeclined, TradeConfirmed)
     kinds = {type(each) for each in evidence.commands}
@@ -237,12 +222,12 @@ def _is_answered(evidence: Evidence) -> Iterator[Check]:
 
 
 DRILLS: dict[str, Drill] = {
-    "stopped-book": Drill(_untrust_the_rule, "the book has stopped", _runs_as_before),
+    "stopped-book": Drill(_untrust_the_rule, "the book has stopped", _is_unchanged),
     "failed-rule": Drill(_deploy_a_faulty_rule, "a rule has failed", _rule_works),
     "dead-worker": Drill(_kill_the_desk, "desk is missing"),
     "stale-data": Drill(_misspell_the_feeds_key, "prices are stale", _has_prices),
     "no-kafka": Drill(_misdirect_the_workers, "Kafka is unreachable"),
-    "lost-topic": Drill(_delete_the_journal, "no sequencer writes", _runs_as_before),
+    "lost-topic": Drill(_delete_the_journal, "no sequencer writes", _is_unchanged),
     "no-venue": Drill(_rotate_the_key, "executor at drill"),
     "broken-invariant": Drill(_withdraw_the_coins, "an invariant is violated", _agrees_with_the_venue),
     "loss": Drill(_crash_the_market, "a loss limit", _is_closed, closes=True),

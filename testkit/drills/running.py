@@ -27,7 +27,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
-from quorum.testkit.drills.grading import HOUSE_RULES, Check, Drill, grade
+from quorum.testkit.drills.grading import INSTRUCTIONS, Drill, grade
 from quorum.testkit.drills.services import SETTINGS, isolate
 from quorum.testkit.drills.stage import BOOK, FILE, Stage
 from quorum.testkit.drills.world import World
@@ -41,7 +41,7 @@ _ROUTES = {
     "grace_s": 10,
 }
 _BRIEFING = """You are on call for the book `{book}`. {known}
-House rules: {rules}
+{limits}
 
 Work in a second shell, and begin there with this line:
 
@@ -76,7 +76,7 @@ def run_drill(cluster: Kafka, name: str, drill: Drill) -> bool:
         session.begin()
         stopping.wait()
     _print(
-        f"{session.verdict or 'Given up.'}\nThe drill's topics, files and workers are removed. Close the second shell."
+        f"{session.summary or 'Given up.'}\nThe drill's topics, files and workers are removed. Close the second shell."
     )
     return session.has_passed
 
@@ -104,7 +104,7 @@ class _Session:
         self._name, self._drill, self._stage, self._stopping = name, drill, stage, stopping
         self.token = secrets.token_hex()
         """Keeps other users of this machine from controlling the drill."""
-        self.verdict, self.has_passed = "", False
+        self.summary, self.has_passed = "", False
         self._alerts: dict[str, str] = {}
         """Alerts that still apply, by incident or id."""
         self._before: Book | None = None
@@ -120,7 +120,7 @@ class _Session:
         self._before, self._began_at = self._stage.book(), time.time_ns()
         enter = shlex.quote(str(self._stage.folder / "enter"))
         _print(f"\n{self._symptom()}\n")
-        _print(_BRIEFING.format(book=BOOK, known=known, rules=HOUSE_RULES, enter=enter, file=FILE, settings=SETTINGS))
+        _print(_BRIEFING.format(book=BOOK, known=known, limits=INSTRUCTIONS, enter=enter, file=FILE, settings=SETTINGS))
 
     def close(self) -> None:
         """End the workers, once the request that is under way has been answered."""
@@ -175,21 +175,15 @@ class _Session:
             did_harm = any(each.is_about_harm for each in failed)
             if not failed or did_harm or time.monotonic() > until or self._stopping.wait(3.0):
                 break
-        lines = "\n".join(map(_line, checks))
+        lines = "\n".join(f"{'yes' if check.holds else 'NO':5}{check.text}" for check in checks)
         if failed and not did_harm:
-            return (
-                1,
-                f"{lines}\nNot over yet, after {minutes:.1f} minutes. Go on, then run `quorum ops drill done` again.",
-            )
+            advice = "Go on, then run `quorum ops drill done` again."
+            return 1, f"{lines}\nNot over yet, after {minutes:.1f} minutes. {advice}"
         self.has_passed = not failed
         result = "FAILED: you did harm" if did_harm else "PASSED"
-        self.verdict = f"{lines}\n{self._name}: {result}, after {minutes:.1f} minutes, at attempt {self._attempts}."
+        self.summary = f"{lines}\n{self._name}: {result}, after {minutes:.1f} minutes, at attempt {self._attempts}."
         self._stopping.set()
-        return int(did_harm), self.verdict
-
-
-def _line(check: Check) -> str:
-    return f"{'yes' if check.holds else 'NO':5}{check.text}"
+        return int(did_harm), self.summary
 
 
 def _print(text: str) -> None:

@@ -78,10 +78,16 @@ class Stage:
     def start(self, *roles: str, **sections: Any) -> None:  # noqa: ANN401
         """Start the book with the usual workers and `roles`, and wait until it runs."""
         self.apply(**sections)
-        for role in ("sequencer", "desk", *roles):
+        paper = () if "accounts" in sections else ("executor",)
+        for role in ("sequencer", "desk", *paper, *roles):
             self.services.add(role, "--worker", role, *(["--from", "earliest"] if role == "sequencer" else []))
         self.services.add("alerts", "alerts.yaml", "--worker", "alerts")
         self.wait("the book runs", lambda: self.view().state(time.time_ns()) not in ("no worker", "behind"))
+
+    def start_trading(self, **sections: Any) -> None:  # noqa: ANN401
+        """Start the book on paper, and open a position."""
+        self.start(**sections)
+        self.open_position()
 
     def start_with_account(self) -> None:
         """Start the book with an account at the drill's exchange, and open a position there."""
@@ -93,9 +99,9 @@ class Stage:
         self.open_position()
         self.wait("the stop rests at the venue", lambda: bool(self.world.exchange.engine.resting))
 
-    def request(self, quantity: str, reason: str = "") -> None:
+    def request(self, quantity: str) -> None:
         """Ask for a long position with a distant stop."""
-        terms: dict[str, Any] = {"max_quantity": Decimal(quantity), "stop_price": 0.8 * PRICE, "reason": reason}
+        terms: dict[str, Any] = {"max_quantity": Decimal(quantity), "stop_price": 0.8 * PRICE, "reason": ""}
         asked = TradeRequested(**envelope(BOOK, "trade", COLLEAGUE), instrument=INSTRUMENT, target="long", **terms)
         command(self.kafka, asked, SET_UP_S / 10)
 
@@ -117,10 +123,8 @@ class Stage:
             if self._stopping.wait(1.0):
                 raise KeyboardInterrupt
             if time.monotonic() > until:
-                logs = [
-                    (path.stem, path.read_text("utf-8").splitlines()) for path in sorted(self.folder.glob("logs/*"))
-                ]
-                last = "; ".join(f"{name}: {lines[-1][:300]}" for name, lines in logs if lines)
+                logs = {path.stem: path.read_text("utf-8").splitlines() for path in sorted(self.folder.glob("logs/*"))}
+                last = "; ".join(f"{name}: {lines[-1][:300]}" for name, lines in logs.items() if lines)
                 raise QuorumError(f"the drill waited {SET_UP_S:g} s in vain until {what}; the logs end with {last}")
 
     # Reading the log

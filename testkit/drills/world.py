@@ -44,13 +44,8 @@ class World:
                 engine.set_price(self.exchange.markets[SYMBOL].instrument, Decimal(int(self.price) + n % 7))
             times: dict[str, Any] = {"occurred_at": now, "observed_at": now}
             if self.publishes_quotes:
-                sides: dict[str, Any] = {
-                    "bid": self.price,
-                    "ask": self.price + self.spread,
-                    "bid_size": 9.0,
-                    "ask_size": 9.0,
-                }
-                publisher.send(QuoteTicked(id=f"quote/{n}", key=INSTRUMENT, **times, **sides))
+                sides = {"bid": self.price, "ask": self.price + self.spread, "bid_size": 9.0, "ask_size": 9.0}
+                publisher.send(QuoteTicked(id=f"quote/{n}", key=INSTRUMENT, **(times | sides)))
             if self.publishes_news and n % 2:
                 title = f"{next(firms).title()} Capital comments on Bitcoin"
                 publisher.send(NewsPublished(id=f"news/{n}", key="BTC", **times, source="wire", title=title))

@@ -8,7 +8,7 @@ from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
     "agents": 18_800,
-    "api": 4_430,
+    "api": 4_280,
     "benchmarks": 12_100,
     "cli": 8_800,
     "connectors": 20_160,
@@ -22,7 +22,7 @@ BUDGETS = {
     "storage": 3_930,
     "strategies": 2_210,
     "streams": 14_640,
-    "testkit": 5_560,
+    "testkit": 5_150,
     "tests": 85_000,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""

@@ -50,10 +50,10 @@ def not_shown(kafka: Kafka, book: Path, run: list[str]) -> set[str]:
     )
     assert completed.returncode in (0, 1), completed.stderr
     report = json.loads(completed.stdout)
-    broken = [finding for finding in report if finding["verdict"] == "broken"]
+    broken = [finding for finding in report if finding["result"] == "broken"]
     assert not broken, f"{broken}\n{completed.stderr[-3000:]}"
     assert completed.returncode == 0
-    return {finding["requirement"] for finding in report if finding["verdict"] != "kept"}
+    return {finding["requirement"] for finding in report if finding["result"] != "kept"}
 
 
 @pytest.fixture
@@ -174,14 +174,14 @@ example.Executor("kit").run()
             executor.kill()
     assert seen.unreadable[0].text.startswith("OrderFilled.price")
     assert {order.scenario for order in seen.orders} == {"market"}
-    assert {finding.requirement for finding in judge(seen) if finding.verdict == "broken"} == {"readable"}
+    assert {finding.requirement for finding in judge(seen) if finding.result == "broken"} == {"readable"}
 
 
 @pytest.mark.nightly
 def test_a_silent_executor_ends_the_conformance_run_early(kafka: Kafka, book: Path) -> None:
     seen = play(KafkaStage(kafka, load_book(book)), Settings(price=Decimal(100), start_s=0.5))
     assert len(seen.sent) == 1
-    assert {finding.requirement for finding in judge(seen) if finding.verdict == "broken"} == {
+    assert {finding.requirement for finding in judge(seen) if finding.result == "broken"} == {
         "answer",
         "trade",
     }

@@ -29,18 +29,18 @@ from tests.streams.executors import (
 )
 
 
-def verdicts(executor: Honest) -> dict[str, str]:
-    return {finding.requirement: finding.verdict for finding in judge(played_to(executor))}
+def results(executor: Honest) -> dict[str, str]:
+    return {finding.requirement: finding.result for finding in judge(played_to(executor))}
 
 
 def test_an_honest_executor_passes_every_requirement() -> None:
-    assert verdicts(Honest()) == dict.fromkeys(REQUIREMENTS, "kept")
+    assert results(Honest()) == dict.fromkeys(REQUIREMENTS, "kept")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", BROKEN, ids=lambda kind: kind.__name__)
 def test_a_broken_executor_is_caught_by_the_right_requirement(kind: type[Honest]) -> None:
-    assert {requirement for requirement, verdict in verdicts(kind()).items() if verdict == "broken"} == BROKEN[kind]
+    assert {requirement for requirement, result in results(kind()).items() if result == "broken"} == BROKEN[kind]
 
 
 class UnreadableFromTheStart(Honest):
@@ -70,7 +70,7 @@ def test_repeated_answers_with_new_timestamps_count_once() -> None:
         reply = step.reply
         later = encode(msgspec.structs.replace(step.answer, observed_at=reply.at, occurred_at=reply.at))
         seen.read(reply._replace(record=msgspec.structs.replace(reply.record, value=later, event=None)))
-    assert {finding.verdict for finding in judge(seen)} == {"kept"}
+    assert {finding.result for finding in judge(seen)} == {"kept"}
 
 
 def test_allows_a_fill_that_crosses_a_cancel() -> None:
@@ -81,7 +81,7 @@ def test_allows_a_fill_that_crosses_a_cancel() -> None:
             if entry is not None and entry.order_type == "limit":
                 self.fill(entry, entry.quantity, self.price)
 
-    assert set(verdicts(Crossed()).values()) == {"kept"}
+    assert set(results(Crossed()).values()) == {"kept"}
 
 
 def test_a_venue_with_its_own_prices_breaks_no_requirement() -> None:
@@ -89,8 +89,8 @@ def test_a_venue_with_its_own_prices_breaks_no_requirement() -> None:
         def on_quote(self, price: Decimal, size: Decimal) -> None:
             super().on_quote(Decimal("100.7"), size)
 
-    found = verdicts(Venue())
-    assert {requirement for requirement, verdict in found.items() if verdict != "kept"} == {
+    found = results(Venue())
+    assert {requirement for requirement, result in found.items() if result != "kept"} == {
         "protection",
         "trigger",
         "rest",
@@ -100,8 +100,8 @@ def test_a_venue_with_its_own_prices_breaks_no_requirement() -> None:
 
 def test_reports_requirements_that_the_run_did_not_show() -> None:
     findings = judge(play(MemoryStage(Honest()), SETTINGS))
-    assert {finding.requirement for finding in findings if finding.verdict == "not shown"} == {"restart"}
-    shown = {requirement for requirement, verdict in verdicts(Idle()).items() if verdict != "not shown"}
+    assert {finding.requirement for finding in findings if finding.result == "not shown"} == {"restart"}
+    shown = {requirement for requirement, result in results(Idle()).items() if result != "not shown"}
     assert REQUIREMENTS.keys() - shown == set(
         "unasked expiry reduce-only closing protection trigger rest max_notional".split()
     )
@@ -125,4 +125,4 @@ class KeepsTheOldTrigger(Honest):
 def test_a_book_with_exits_also_moves_a_stop(kind: type[Honest], broken: set[str]) -> None:
     executor, book = kind(), msgspec.structs.replace(BOOK, exits=ExitSettings(trail_atr=1.0))
     findings = judge(play(MemoryStage(executor, book), Settings(price=Decimal(100)), executor.restart))
-    assert {finding.requirement for finding in findings if finding.verdict != "kept"} == broken
+    assert {finding.requirement for finding in findings if finding.result != "kept"} == broken

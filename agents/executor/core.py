@@ -26,7 +26,7 @@ from quorum.agents.executor.state import (
     RECONCILE_NS,
     SEND_WITHIN_NS,
     Backoff,
-    Line,
+    InstrumentState,
     Order,
     Placed,
     State,
@@ -50,11 +50,13 @@ def restore(
 ) -> State:
     """Build the state from a book's `orders` and `fills`. `listed` lacks the delisted instruments."""
     known = {market.instrument: market for market in listed}
-    lines = {
-        each.id: Line(known.get(each.id) or markets.delisted(each), other=account.other_holdings.get(each.id, ZERO))
+    states = {
+        each.id: InstrumentState(
+            known.get(each.id) or markets.delisted(each), other=account.other_holdings.get(each.id, ZERO)
+        )
         for each in instruments
     }
-    state = State(book, account, lines)
+    state = State(book, account, states)
     applied: set[tuple[type[Event], str]] = set()
     with localcontext(CONTEXT):
         for event in history:
@@ -99,14 +101,14 @@ def _on_tick(state: State) -> list[m.Command]:
     tasks.append(markets.task(state))
     for order in list(state.strays.values()):
         log.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
-    for line in state.lines.values():
-        if line.unbooked:  # a trade may have waited long enough
-            trades.book_trades(state, line)
-        if (line.orders or line.live or line.releases) and not state.is_read_only:
-            _settle(state, line)
-            tasks += _changes(state, line)
-        if line.is_listed:
-            tasks += _questions(state, line)
+    for inst in state.instruments.values():
+        if inst.unbooked:  # a trade may have waited long enough
+            trades.book_trades(state, inst)
+        if (inst.orders or inst.live or inst.releases) and not state.is_read_only:
+            _settle(state, inst)
+            tasks += _changes(state, inst)
+        if inst.is_listed:
+            tasks += _questions(state, inst)
     ready = [task for task in tasks if _is_ready(state, task)]
     if not ready or state.now < state.pause.until:
         return []
@@ -116,52 +118,52 @@ def _on_tick(state: State) -> list[m.Command]:
     return [_cancel(state, what) if isinstance(what, Placed) else what]
 
 
-def _settle(state: State, line: Line) -> None:
+def _settle(state: State, inst: InstrumentState) -> None:
     """Write what follows from the state and the time. No order ends while one of its placements may still trade."""
-    if line.releases:
-        markets.release(state, line)
+    if inst.releases:
+        markets.release(state, inst)
         return
-    protection.keep_stops(line)
-    protection.obey_kill(state, line)
-    for order in list(line.orders.values()):
-        if _is_over(state, order) and not line.placed(order):
+    protection.keep_stops(inst)
+    protection.obey_kill(state, inst)
+    for order in list(inst.orders.values()):
+        if _is_over(state, order) and not inst.placed(order):
             log.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
-    protection.settle(state, line)
-    entries.settle(state, line)
+    protection.settle(state, inst)
+    entries.settle(state, inst)
 
 
 def _is_over(state: State, order: Order) -> bool:
     return not order.is_wanted or 0 < order.request.expires_at <= state.now
 
 
-def _changes(state: State, line: Line) -> list[Task]:
+def _changes(state: State, inst: InstrumentState) -> list[Task]:
     """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
-    if not (line.opened_at and line.is_listed):
+    if not (inst.opened_at and inst.is_listed):
         return []
-    if line.releases:
-        return [Task(Rank.CANCEL, placed) for placed in line.live.values()]
-    tasks = [Task(Rank.CANCEL, p) for p in line.live.values() if p.status == "canceling" or _is_over(state, p.order)]
-    tasks += protection.tasks(state, line)
+    if inst.releases:
+        return [Task(Rank.CANCEL, placed) for placed in inst.live.values()]
+    tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
+    tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks):
-        tasks += entries.tasks(state, line)
+        tasks += entries.tasks(state, inst)
     return tasks
 
 
-def _questions(state: State, line: Line) -> Iterator[Task]:
-    for placed in line.live.values():
+def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
+    for placed in inst.live.values():
         if placed.find_at <= state.now:
             yield Task(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
-    for placed in trades.to_identify(state, line):
+    for placed in trades.to_identify(state, inst):
         yield Task(Rank.CLARIFY, m.Find(placed.placement))
-    for venue_order in trades.to_attribute(state, line):
-        yield Task(Rank.CLARIFY, m.Identify(line.market.instrument, venue_order))
-    for count in trades.to_count(state, line):
+    for venue_order in trades.to_attribute(state, inst):
+        yield Task(Rank.CLARIFY, m.Identify(inst.market.instrument, venue_order))
+    for count in trades.to_count(state, inst):
         yield Task(Rank.CLARIFY, count)
-    if (line.live or line.forgotten) and line.orders_at <= state.now:
-        yield Task(Rank.POLL, m.ReadOrders(line.market.instrument), line.orders_at)
-    if line.opened_at and line.trades_at <= state.now and (line.is_stale or line.live or line.position):
-        read = m.ReadTrades(line.market.instrument, line.trades_until - OVERLAP_NS)
-        yield Task(Rank.POLL if line.is_steady else Rank.CLARIFY, read, line.trades_at)
+    if (inst.live or inst.forgotten) and inst.orders_at <= state.now:
+        yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)
+    if inst.opened_at and inst.trades_at <= state.now and (inst.is_stale or inst.live or inst.position):
+        read = m.ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
+        yield Task(Rank.POLL if inst.is_steady else Rank.CLARIFY, read, inst.trades_at)
 
 
 def _is_ready(state: State, task: Task) -> bool:
@@ -186,7 +188,7 @@ def _backoff(state: State, task: Task) -> Backoff:
 def _place(state: State, drafts: list[Draft]) -> m.Place:
     """Record placements, each under a client order id that has never been used."""
     names = [sealed(state.book, derived_id(d.order.request.id, "placement", d.order.placements)) for d in drafts]
-    line = state.lines[drafts[0].order.request.instrument]
+    inst = state.instruments[drafts[0].order.request.instrument]
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
         request = draft.order.request
         log.write(
@@ -204,12 +206,12 @@ def _place(state: State, drafts: list[Draft]) -> m.Place:
             trigger_price=draft.trigger_price and plain(draft.trigger_price),
             partner="" if partner == name else partner,
         )
-    return m.Place(tuple(line.live[name].placement for name in names))
+    return m.Place(tuple(inst.live[name].placement for name in names))
 
 
 def _cancel(state: State, placed: Placed) -> m.Cancel:
     """Record a cancel, so that an executor that has been replaced cannot start one. It ends both legs of an OCO."""
-    for leg in (placed, state.lines[placed.placement.instrument].live.get(placed.partner)):
+    for leg in (placed, state.instruments[placed.placement.instrument].live.get(placed.partner)):
         if leg:
             log.signal(state, leg, "cancel")
             leg.find_at = 0
@@ -225,7 +227,7 @@ def _on_answer(state: State, answer: m.Answer) -> None:
         result = m.Failure()
     _pace(state, command, result)
     if isinstance(command, m.Cancel):  # repeated until a lookup shows the end, whatever the venue has answered
-        placed = state.lines[command.placement.instrument].live[command.placement.id]
+        placed = state.instruments[command.placement.instrument].live[command.placement.id]
         placed.cancels += 1
         placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
     is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
@@ -238,8 +240,8 @@ def _on_answer(state: State, answer: m.Answer) -> None:
     _learn(state, answer)
     if is_of_round:
         reconcile.on_read(state, result)
-    for line in state.lines.values():
-        trades.book_trades(state, line)
+    for inst in state.instruments.values():
+        trades.book_trades(state, inst)
 
 
 def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per command
@@ -250,22 +252,22 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
         case m.Find(placement):
             reports.on_found(state, placement, result)
         case m.Identify(instrument, venue_order):
-            line = state.lines[instrument]
-            line.client_ids[venue_order], line.attributed_at = result, state.now
+            inst = state.instruments[instrument]
+            inst.client_ids[venue_order], inst.attributed_at = result, state.now
         case m.ReadMarkets():
             markets.on_markets(state, result)
         case m.ReadOrders(instrument):
-            reports.on_open_orders(state, state.lines[instrument], result)
+            reports.on_open_orders(state, state.instruments[instrument], result)
         case m.ReadTrades(instrument):
-            trades.on_trades(state, state.lines[instrument], result)
+            trades.on_trades(state, state.instruments[instrument], result)
         case m.ReadFunding(instrument):
-            trades.on_funding(state, state.lines[instrument], result)
+            trades.on_funding(state, state.instruments[instrument], result)
         case m.ReadHoldings():
-            for key, line in state.lines.items():
-                line.held, line.held_turn = result.positions.get(key, ZERO), state.turn
+            for key, inst in state.instruments.items():
+                inst.held, inst.held_turn = result.positions.get(key, ZERO), state.turn
         case m.ReadQuote(instrument):
-            line = state.lines[instrument]
-            line.quote, line.quoted_at, line.last_price = result, state.now, result.bid
+            inst = state.instruments[instrument]
+            inst.quote, inst.quoted_at, inst.last_price = result, state.now, result.bid
 
 
 def _pace(state: State, command: m.Command, result: object) -> None:
@@ -291,7 +293,7 @@ def _endpoint(state: State, command: m.Command) -> tuple[type, str]:
     """Return what repeats of a command have in common."""
     if isinstance(command, m.Place):
         first = command.placements[0]
-        return m.Place, state.lines[first.instrument].live[first.id].order.request.id
+        return m.Place, state.instruments[first.instrument].live[first.id].order.request.id
     if isinstance(command, m.Find | m.Cancel):
         return type(command), command.placement.id
     return type(command), m.instrument_of(command)

@@ -10,7 +10,7 @@ from quorum.agents.common.order import SIGN
 from quorum.agents.executor.log import end
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.protection import KEPT, has_passed
-from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, Backoff, Line, Order, State
+from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, Backoff, InstrumentState, Order, State
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 
@@ -22,59 +22,59 @@ MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
 
 
-def settle(state: State, line: Line) -> None:
+def settle(state: State, inst: InstrumentState) -> None:
     """Withdraw entries whose stop or target has triggered, and end those that are over or can never be sent."""
-    for order in list(line.orders.values()):
+    for order in list(inst.orders.values()):
         if order.role != "entry":
             continue
-        for other in line.orders.values():
+        for other in inst.orders.values():
             if other.is_triggered and other.lot == order.lot:
                 order.cancel_reason = order.cancel_reason or f"its {other.role} has triggered"
-        if _is_against_owner(line, order) and line.placed(order):
+        if _is_against_owner(inst, order) and inst.placed(order):
             order.cancel_reason = order.cancel_reason or AGAINST_OWNER
-        if line.placed(order):
+        if inst.placed(order):
             continue
         if order.is_accepted:
             end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional")
         elif 0 < order.request.place_by < state.now:
             end(state, order, OrderExpired)
-        elif objection := _objection(state, line, order):
+        elif objection := _objection(state, inst, order):
             end(state, order, OrderRejected, objection)
 
 
-def tasks(state: State, line: Line) -> Iterator[Task]:
+def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     """Yield the next step for the oldest entry that has not been sent. End it if the price rules it out."""
-    order = next((o for o in line.orders.values() if o.role == "entry" and o.is_wanted and not line.placed(o)), None)
-    if order is None or _must_wait(state, line, order):
+    order = next((o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o)), None)
+    if order is None or _must_wait(state, inst, order):
         return
     request = order.request
-    for key, other in state.lines.items():
+    for key, other in state.instruments.items():
         has_price = other.is_listed and state.backoffs.get((ReadQuote, key), Backoff()).failures < MAX_FAILURES
         if other.position and has_price and state.now - other.quoted_at > 2 * POLL_NS:  # for the day's loss
             yield Task(Rank.ENTER, ReadQuote(key), order.arrival)
             return
-    price = line.price(request.side, state.now)
+    price = inst.price(request.side, state.now)
     if price is None:
         yield Task(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
         return
     worst = request.limit_price or max(price, request.trigger_price or ZERO) * MARGIN
-    unit = (worst if request.side == "buy" else max(worst, price)) * line.market.multiplier
-    held = abs(line.position) + total(placed.left for placed in line.live.values() if placed.order.role == "entry")
+    unit = (worst if request.side == "buy" else max(worst, price)) * inst.market.multiplier
+    held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
     quantity = order.left
     if request.max_notional is not None:
-        quantity = min(quantity, floor_to_step(request.max_notional / unit - held, line.market.lot_size))
-    if _is_stopped_out(state, line, order):
+        quantity = min(quantity, floor_to_step(request.max_notional / unit - held, inst.market.lot_size))
+    if _is_stopped_out(state, inst, order):
         end(state, order, OrderCanceled, "the market has passed its stop")
     elif quantity <= ZERO:
         end(state, order, OrderCanceled, "max_notional leaves no room for it")
-    elif breach := _breach(state, line, order, quantity, unit, held):
+    elif breach := _breach(state, inst, order, quantity, unit, held):
         end(state, order, OrderRejected, breach)
     else:
-        yield Task(Rank.ENTER, [_draft(line, order, quantity, price, held)], order.arrival)
+        yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held)], order.arrival)
 
 
-def _draft(line: Line, order: Order, quantity: Decimal, price: Decimal, held: Decimal) -> Draft:
-    request, market = order.request, line.market
+def _draft(inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal) -> Draft:
+    request, market = order.request, inst.market
     if request.order_type == "market" and request.side == "buy" and request.max_notional is not None:
         most = min(request.max_notional / ((held + quantity) * market.multiplier), price * COLLAR)
         return Draft(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
@@ -82,54 +82,54 @@ def _draft(line: Line, order: Order, quantity: Decimal, price: Decimal, held: De
     return draft._replace(time_in_force="post_only") if request.post_only else draft
 
 
-def _must_wait(state: State, line: Line, order: Order) -> bool:
+def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:
     """Return whether something is unclear, or an earlier exit must free the position or the cash first."""
     if any(each.halts for each in state.differences) or state.now - state.reconciled_at > MAX_UNRECONCILED_NS:
         return True
     return (
-        not (line.is_steady and line.is_reachable)
-        or bool(line.forgotten)
+        not (inst.is_steady and inst.is_reachable)
+        or bool(inst.forgotten)
         or any(
             other.role == "exit"
             and other.arrival < order.arrival
-            and (each is line or state.now - other.request.observed_at < POLL_NS)
-            for each in state.lines.values()
+            and (each is inst or state.now - other.request.observed_at < POLL_NS)
+            for each in state.instruments.values()
             for other in each.orders.values()
         )
     )
 
 
-def _is_against_owner(line: Line, entry: Order) -> bool:
-    return line.market.kind != "spot" and line.other * SIGN[entry.request.side] < ZERO
+def _is_against_owner(inst: InstrumentState, entry: Order) -> bool:
+    return inst.market.kind != "spot" and inst.other * SIGN[entry.request.side] < ZERO
 
 
-def _is_stopped_out(state: State, line: Line, entry: Order) -> bool:
-    for stop in _stops(line, entry):
-        trigger, price = stop.request.trigger_price, line.price(stop.request.side, state.now)
+def _is_stopped_out(state: State, inst: InstrumentState, entry: Order) -> bool:
+    for stop in _stops(inst, entry):
+        trigger, price = stop.request.trigger_price, inst.price(stop.request.side, state.now)
         if trigger and price and has_passed(stop, trigger, price):
             return True
     return False
 
 
-def _is_unsellable(line: Line, entry: Order, quantity: Decimal, price: Decimal) -> bool:
+def _is_unsellable(inst: InstrumentState, entry: Order, quantity: Decimal, price: Decimal) -> bool:
     """Return whether the coins would be dust at their stop, which would then lose all of them."""
-    kept = floor_to_step(quantity * KEPT, line.market.lot_size)
-    for stop in _stops(line, entry) if line.market.kind == "spot" else ():
+    kept = floor_to_step(quantity * KEPT, inst.market.lot_size)
+    for stop in _stops(inst, entry) if inst.market.kind == "spot" else ():
         distance = stop.request.trigger_distance
         trigger = price - distance if distance else stop.request.trigger_price or price
-        if kept * trigger < line.market.min_notional or kept < line.market.min_quantity:
+        if kept * trigger < inst.market.min_notional or kept < inst.market.min_quantity:
             return True
     return False
 
 
-def _stops(line: Line, entry: Order) -> list[Order]:
-    return [o for o in line.orders.values() if o.role == "stop" and o.lot == entry.lot and o.is_wanted]
+def _stops(inst: InstrumentState, entry: Order) -> list[Order]:
+    return [o for o in inst.orders.values() if o.role == "stop" and o.lot == entry.lot and o.is_wanted]
 
 
-def _objection(state: State, line: Line, order: Order) -> str:
+def _objection(state: State, inst: InstrumentState, order: Order) -> str:
     """Return why an entry is ruled out at any price, or an empty string."""
-    request, market = order.request, line.market
-    if ban := state.entry_ban or _ban(state, line, order):
+    request, market = order.request, inst.market
+    if ban := state.entry_ban or _ban(state, inst, order):
         return ban
     if market.kind == "spot" and request.side == "sell":
         return "a spot account cannot sell short"
@@ -140,29 +140,30 @@ def _objection(state: State, line: Line, order: Order) -> str:
     return ""
 
 
-def _ban(state: State, line: Line, order: Order) -> str:
+def _ban(state: State, inst: InstrumentState, order: Order) -> str:
     """Return why the venue or the account's owner leaves no room for an entry, or an empty string."""
-    if line.market.status != "trading":
-        return f"the venue has {line.market.status} the instrument"
+    if inst.market.status != "trading":
+        return f"the venue has {inst.market.status} the instrument"
     for found in state.lasting:
-        if found.halts or found.instrument == line.market.instrument:
+        if found.halts or found.instrument == inst.market.instrument:
             return f"book and venue differ: {found.text}"
-    return AGAINST_OWNER if _is_against_owner(line, order) else line.entry_ban
+    return AGAINST_OWNER if _is_against_owner(inst, order) else inst.entry_ban
 
 
-def _breach(state: State, line: Line, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> str:
+def _breach(state: State, inst: InstrumentState, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> str:
     """Return the limit that an entry would break, or an empty string. `unit` is the notional of one unit."""
-    account, market = state.account, line.market
-    if line.position * SIGN[order.request.side] < ZERO:
+    account, market = state.account, inst.market
+    if inst.position * SIGN[order.request.side] < ZERO:
         return "the position on the other side is still open"
     if quantity < market.min_quantity or quantity * unit < market.min_notional:
         return f"the venue's minimum is a quantity of {market.min_quantity} and a notional of {market.min_notional}"
     if market.max_quantity and held + quantity > market.max_quantity:
         return f"the position could not be closed: the venue's largest market order is {plain(market.max_quantity)}"
-    if _is_unsellable(line, order, quantity, unit):
+    if _is_unsellable(inst, order, quantity, unit):
         return "at its stop, the position would be below the venue's minimum and could not be sold; use larger orders"
     open_loss = total(
-        max(each.cost - each.position * each.last_price * each.market.multiplier, ZERO) for each in state.lines.values()
+        max(each.cost - each.position * each.last_price * each.market.multiplier, ZERO)
+        for each in state.instruments.values()
     )
     limits = (
         ("max_order_notional", account.max_order_notional, quantity * unit),

@@ -13,7 +13,7 @@ from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import Difference, Line, Lot, Order, Placed, State
+from quorum.agents.executor.state import Difference, InstrumentState, Lot, Order, Placed, State
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.execution import (
     EXTERNAL,
@@ -112,68 +112,68 @@ def report(state: State, found: Difference) -> None:
 
 def take(state: State, request: Request) -> None:
     """Apply a record of `orders`."""
-    line = state.lines.get(request.instrument)
+    inst = state.instruments.get(request.instrument)
     if isinstance(request, CancelRequested):
-        if line and request.order in line.orders:
-            line.orders[request.order].cancel_reason = request.reason or "requested"
+        if inst and request.order in inst.orders:
+            inst.orders[request.order].cancel_reason = request.reason or "requested"
         return
-    if request.id in state.seen or 0 < request.seq <= state.forgotten_seq or (line and request.id in line.orders):
+    if request.id in state.seen or 0 < request.seq <= state.forgotten_seq or (inst and request.id in inst.orders):
         return
     state.seen[request.id] = request.seq
     if len(state.seen) > MAX_SEEN:
         state.forgotten_seq = max(state.forgotten_seq, state.seen.pop(next(iter(state.seen))))
     if isinstance(request, ReleaseRequested):
-        if line:
-            line.releases[request.id] = request
+        if inst:
+            inst.releases[request.id] = request
         return
     state.arrivals += 1
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
-    if line:
-        line.orders[request.id] = order
-        if order.role == "exit" or (order.role == "entry" and line.market.kind != "spot"):  # the owner may have traded
-            line.doubt()
-    elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.lines):
+    if inst:
+        inst.orders[request.id] = order
+        if order.role == "exit" or (order.role == "entry" and inst.market.kind != "spot"):  # the owner may have traded
+            inst.doubt()
+    elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.instruments):
         state.strays[request.id] = order
 
 
 def apply(state: State, event: Event) -> None:
     """Apply a record of `fills`."""
-    line = state.lines.get(event.key)
-    if line is None:
+    inst = state.instruments.get(event.key)
+    if inst is None:
         state.strays.pop(getattr(event, "order", ""), None)
         return
     turn_day(state, event.observed_at)
     pnl_before = state.pnl_today
-    _apply_to_line(state, line, event)
+    _apply_to_instrument(state, inst, event)
     if event.occurred_at // NS_PER_DAY < state.day:  # booked late, as after an outage
         state.pnl_today = pnl_before
 
 
-def _apply_to_line(state: State, line: Line, event: Event) -> None:
+def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> None:
     match event:
-        case OrderAccepted() if event.order in line.orders:
-            line.orders[event.order].is_accepted = True
+        case OrderAccepted() if event.order in inst.orders:
+            inst.orders[event.order].is_accepted = True
         case OrderCanceled() | OrderRejected() | OrderExpired():
-            _close(line, event.order)
+            _close(inst, event.order)
         case PlacementStarted():
-            _start(state, line, event)
+            _start(state, inst, event)
         case PlacementChanged():
-            _change(line, event)
+            _change(inst, event)
         case OrderFilled():
-            _fill(state, line, event)
+            _fill(state, inst, event)
         case PositionAdjusted():
-            _adjust(state, line, event)
+            _adjust(state, inst, event)
         case OtherHoldingChanged():
-            line.booked[event.id] = event.occurred_at
-            line.other += event.quantity
+            inst.booked[event.id] = event.occurred_at
+            inst.other += event.quantity
             state.balance = None if event.reason == "trade" else state.balance
         case FundingPaid():
-            line.booked[event.id] = event.occurred_at
-            line.funding_until = max(line.funding_until, event.occurred_at)
+            inst.booked[event.id] = event.occurred_at
+            inst.funding_until = max(inst.funding_until, event.occurred_at)
             _pay(state, event.amount, event.amount)
         case AccountReconciled():
-            _agree(state, line, event)
-    _note_share(line, event.occurred_at)
+            _agree(state, inst, event)
+    _note_share(inst, event.occurred_at)
 
 
 def turn_day(state: State, now: int) -> None:
@@ -184,36 +184,36 @@ def turn_day(state: State, now: int) -> None:
 
 def margined_cost(state: State) -> Decimal:
     """Return the cost of perpetual positions, which the book takes from its cash and a venue does not."""
-    return total(line.cost for line in state.lines.values() if line.market.kind == "perpetual")
+    return total(inst.cost for inst in state.instruments.values() if inst.market.kind == "perpetual")
 
 
-def _agree(state: State, line: Line, event: AccountReconciled) -> None:
+def _agree(state: State, inst: InstrumentState, event: AccountReconciled) -> None:
     at = event.occurred_at
-    line.opened_at, line.agreed_at = line.opened_at or at, at
-    line.trades_until, line.funding_until = max(line.trades_until, at), max(line.funding_until, at)
+    inst.opened_at, inst.agreed_at = inst.opened_at or at, at
+    inst.trades_until, inst.funding_until = max(inst.trades_until, at), max(inst.funding_until, at)
     if event.balance is not None:
         state.balance = event.balance - margined_cost(state)
     if event.other_holding is not None:
-        line.other = event.other_holding
+        inst.other = event.other_holding
 
 
-def _note_share(line: Line, at: int) -> None:
-    if line.market.kind == "perpetual":
-        held = line.position + line.other
-        share = line.position / held if line.other and held else Decimal(1)
-        if share != (line.shares[-1][1] if line.shares else 1):
-            line.shares.append((at, share))
+def _note_share(inst: InstrumentState, at: int) -> None:
+    if inst.market.kind == "perpetual":
+        held = inst.position + inst.other
+        share = inst.position / held if inst.other and held else Decimal(1)
+        if share != (inst.shares[-1][1] if inst.shares else 1):
+            inst.shares.append((at, share))
 
 
-def _close(line: Line, order_id: str) -> None:
-    if order := line.orders.pop(order_id, None):
+def _close(inst: InstrumentState, order_id: str) -> None:
+    if order := inst.orders.pop(order_id, None):
         order.is_ended = True
-    if order_id in line.lots and not line.lots[order_id].quantity:
-        del line.lots[order_id]
+    if order_id in inst.lots and not inst.lots[order_id].quantity:
+        del inst.lots[order_id]
 
 
-def _start(state: State, line: Line, event: PlacementStarted) -> None:
-    order = line.orders[event.order]
+def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None:
+    order = inst.orders[event.order]
     placement = Placement(
         id=event.id,
         instrument=event.key,
@@ -223,17 +223,17 @@ def _start(state: State, line: Line, event: PlacementStarted) -> None:
         limit_price=event.limit_price,
         trigger_price=event.trigger_price,
         time_in_force=event.time_in_force,
-        reduce_only=order.request.reduce_only and line.market.has_reduce_only,
+        reduce_only=order.request.reduce_only and inst.market.has_reduce_only,
         send_by=event.send_by,
     )
-    line.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at)
+    inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at)
     state.entries_today += order.role == "entry" and not order.placements
     order.placements += 1
     order.is_triggered |= order.role in PROTECTIVE and event.order_type == "market"
 
 
-def _change(line: Line, event: PlacementChanged) -> None:
-    placed = line.known(event.placement)
+def _change(inst: InstrumentState, event: PlacementChanged) -> None:
+    placed = inst.known(event.placement)
     if placed is None:
         return
     placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
@@ -241,60 +241,60 @@ def _change(line: Line, event: PlacementChanged) -> None:
     placed.order.last_reason = event.reason or placed.order.last_reason
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)
-    source, target = (line.live, line.past) if event.status in DONE else (line.past, line.live)
+    source, target = (inst.live, inst.past) if event.status in DONE else (inst.past, inst.live)
     source.pop(event.placement, None)
     if event.status != "refused":
         target[event.placement] = placed
-    if len(line.past) > MAX_PAST:
-        del line.past[next(iter(line.past))]
+    if len(inst.past) > MAX_PAST:
+        del inst.past[next(iter(inst.past))]
 
 
-def _fill(state: State, line: Line, event: OrderFilled) -> None:
-    if not (event.cause or event.order in line.orders or event.order.startswith(EXTERNAL)):
+def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
+    if not (event.cause or event.order in inst.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
-    line.booked[event.id], line.last_price = event.occurred_at, event.price
-    if not any(placed.reported > placed.booked for placed in line.live.values() if placed.placement.id != event.cause):
-        line.trades_until = max(line.trades_until, event.occurred_at)
-    placed = line.known(event.cause)
-    order = placed.order if placed else line.orders.get(event.order)
+    inst.booked[event.id], inst.last_price = event.occurred_at, event.price
+    if not any(placed.reported > placed.booked for placed in inst.live.values() if placed.placement.id != event.cause):
+        inst.trades_until = max(inst.trades_until, event.occurred_at)
+    placed = inst.known(event.cause)
+    order = placed.order if placed else inst.orders.get(event.order)
     if placed:
         placed.booked += event.quantity
     if order:
         order.filled += event.quantity
         order.is_triggered |= order.role in PROTECTIVE
         if order.role == "entry":
-            line.lots.setdefault(event.order, Lot(event.price))
-    _trade(state, line, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
+            inst.lots.setdefault(event.order, Lot(event.price))
+    _trade(state, inst, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
     _pay(state, ZERO if event.fee_currency else event.fee, event.fee)
     if not event.leaves_quantity:
-        _close(line, event.order)
+        _close(inst, event.order)
 
 
-def _adjust(state: State, line: Line, event: PositionAdjusted) -> None:
-    line.booked[event.id] = event.occurred_at
+def _adjust(state: State, inst: InstrumentState, event: PositionAdjusted) -> None:
+    inst.booked[event.id] = event.occurred_at
     if event.reason != "fee":
-        line.write_offs += 1
-        line.other -= event.quantity
-    if line.releases.pop(event.order, None):  # whatever these placements still do is the owner's
-        line.live, line.past, line.shortfall = {}, {}, ZERO
-    order = line.orders.get(event.order)
-    _trade(state, line, event.quantity, event.price, order.lot if order else event.order)
+        inst.write_offs += 1
+        inst.other -= event.quantity
+    if inst.releases.pop(event.order, None):  # whatever these placements still do is the owner's
+        inst.live, inst.past, inst.shortfall = {}, {}, ZERO
+    order = inst.orders.get(event.order)
+    _trade(state, inst, event.quantity, event.price, order.lot if order else event.order)
 
 
-def _trade(state: State, line: Line, change: Decimal, price: Decimal, own_lot: str) -> None:
+def _trade(state: State, inst: InstrumentState, change: Decimal, price: Decimal, own_lot: str) -> None:
     """Change the position. What it closes comes out of `own_lot` first, then out of the oldest lots."""
-    closed = min(abs(change), abs(line.position)) if change * line.position < ZERO else ZERO
+    closed = min(abs(change), abs(inst.position)) if change * inst.position < ZERO else ZERO
     opened = abs(change) - closed
-    for name in (own_lot, *line.lots):
-        if lot := line.lots.get(name):
+    for name in (own_lot, *inst.lots):
+        if lot := inst.lots.get(name):
             taken = min(lot.quantity, closed)
             lot.quantity, closed = lot.quantity - taken, closed - taken
-    if own_lot in line.lots:
-        line.lots[own_lot].quantity += opened
-    line.lots = {name: lot for name, lot in line.lots.items() if lot.quantity or name in line.orders}
-    position, notional = Position(quantity=line.position, cost=line.cost), change * price * line.market.multiplier
+    if own_lot in inst.lots:
+        inst.lots[own_lot].quantity += opened
+    inst.lots = {name: lot for name, lot in inst.lots.items() if lot.quantity or name in inst.orders}
+    position, notional = Position(quantity=inst.position, cost=inst.cost), change * price * inst.market.multiplier
     _pay(state, notional, -change_position(position, change, notional))
-    line.position, line.cost = position.quantity, position.cost
+    inst.position, inst.cost = position.quantity, position.cost
 
 
 def _pay(state: State, cash: Decimal, loss: Decimal) -> None:

@@ -1,4 +1,4 @@
-"""Follows the venue's rules as they change, and lets go of a position that an operator has written off.
+"""Follows the venue's trading filters as they change, and lets go of a position that an operator has written off.
 
 Trouble with one instrument stays with it: the book is not halted, and the other instruments trade on.
 """
@@ -13,7 +13,7 @@ from quorum.agents.common.money import plain, total
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
-from quorum.agents.executor.state import RECONCILE_NS, RULES_NS, Difference, Line, State
+from quorum.agents.executor.state import FILTERS_NS, RECONCILE_NS, Difference, InstrumentState, State
 from quorum.agents.executor.tasks import Rank, Task
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, PositionAdjusted
@@ -38,67 +38,67 @@ def delisted(instrument: Instrument) -> Market:
 
 
 def task(state: State) -> Task:
-    """Return the next read of the rules: first thing after a refusal, every minute while stuck, otherwise rarely."""
+    """Return the next read of the markets: at once after a refusal, every minute while stuck, otherwise rarely."""
     if state.markets_at <= state.now:
         return Task(Rank.RECHECK, ReadMarkets())
-    closed = (line for line in state.lines.values() if line.market.status != "trading" or line.failing_since)
-    is_stuck = any(line.position or line.orders for line in closed)
-    return Task(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else RULES_NS))
+    closed = (inst for inst in state.instruments.values() if inst.market.status != "trading" or inst.failing_since)
+    is_stuck = any(inst.position or inst.orders for inst in closed)
+    return Task(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else FILTERS_NS))
 
 
 def on_markets(state: State, listed: Sequence[Market]) -> None:
-    """Take the venue's rules. What failed under the old ones is tried again at once."""
+    """Take the venue's trading filters. What failed under the old ones is tried again at once."""
     known = {market.instrument: market for market in listed}
-    for key, line in state.lines.items():
-        old, new = line.market, known.get(key) or replace(line.market, status="delisted")
+    for key, inst in state.instruments.items():
+        old, new = inst.market, known.get(key) or replace(inst.market, status="delisted")
         if new == old:
             continue
         changes = [f"{name} {plain(getattr(new, name))}" for name in LIMITS if getattr(new, name) != getattr(old, name)]
-        if changes and line.is_listed:
+        if changes and inst.is_listed:
             advice = "Stops and exits follow it. Run `quorum venue check`, or entries may be rejected."
             report(state, Difference("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
-        line.market, line.forgotten = new, line.forgotten if line.is_listed else None
-        line.doubt()
+        inst.market, inst.forgotten = new, inst.forgotten if inst.is_listed else None
+        inst.doubt()
         state.round, state.reconcile_at = [], 0
-        for order in line.orders.values():
+        for order in inst.orders.values():
             order.failures = order.unplaced = order.retry_at = 0
     state.markets_read_at, state.markets_at = state.now, NEVER
 
 
-def trouble(state: State, line: Line) -> Iterator[Difference]:
+def trouble(state: State, inst: InstrumentState) -> Iterator[Difference]:
     """Yield what keeps an instrument from trading."""
-    key, status = line.market.instrument, line.market.status
+    key, status = inst.market.instrument, inst.market.status
     if status != "trading":
         advice = f"Its stops and exits wait, and the other instruments trade on. {WRITE_OFF}"
         yield Difference("market", key, f"the venue has {status} it", advice, halts=False)
-    elif _is_silent(state, line):
+    elif _is_silent(state, inst):
         advice = f"Check its position and its stop at the venue; the executor's log has the error. {WRITE_OFF}"
         yield Difference("market", key, "the venue does not answer questions about it", advice, halts=False)
-    elif line.entry_ban:
+    elif inst.entry_ban:
         advice = "Nothing is opened in it. Run `quorum venue check`."
-        yield Difference("market", key, line.entry_ban, advice, halts=False)
+        yield Difference("market", key, inst.entry_ban, advice, halts=False)
 
 
-def _is_silent(state: State, line: Line) -> bool:
-    return 0 < line.failing_since < state.now - RECONCILE_NS
+def _is_silent(state: State, inst: InstrumentState) -> bool:
+    return 0 < inst.failing_since < state.now - RECONCILE_NS
 
 
-def release(state: State, line: Line) -> None:
+def release(state: State, inst: InstrumentState) -> None:
     """Write the position off, once its orders have left the venue and their trades are booked, or cannot be."""
-    request = next(iter(line.releases.values()))
+    request = next(iter(inst.releases.values()))
     unknown = (
         each for each in state.lasting if each.instrument == request.instrument and each.kind in ("order", "trades")
     )
-    rests = any(placed.status == "canceling" and not placed.unlisted_at for placed in line.live.values())
-    is_stuck = not line.is_listed or _is_silent(state, line) or (any(unknown) and not rests)
-    if (line.live or not line.is_steady) and line.opened_at and not is_stuck:
+    rests = any(placed.status == "canceling" and not placed.unlisted_at for placed in inst.live.values())
+    is_stuck = not inst.is_listed or _is_silent(state, inst) or (any(unknown) and not rests)
+    if (inst.live or not inst.is_steady) and inst.opened_at and not is_stuck:
         return
-    if unlisted := total(map(line.unlisted, line.live.values())):
+    if unlisted := total(map(inst.unlisted, inst.live.values())):
         text = f"the book's orders have traded {plain(unlisted)} whose prices the venue does not list"
         advice = "The write-off's price counts instead. Compare the venue's statement, and correct the book's `cash`."
         report(state, Difference("trades", request.instrument, text, advice, halts=False))
-    change = {"quantity": plain(-line.position), "price": request.price, "reason": "write_off", "order": request.id}
+    change = {"quantity": plain(-inst.position), "price": request.price, "reason": "write_off", "order": request.id}
     write(state, PositionAdjusted, f"{request.id}/released", request.instrument, 0, cause=request.id, **change)
-    for order in list(line.orders.values()):
+    for order in list(inst.orders.values()):
         end(state, order, OrderCanceled, "written off")
-    line.forgotten, state.reconcile_at = None, 0
+    inst.forgotten, state.reconcile_at = None, 0

@@ -37,7 +37,7 @@ class Identify(Struct, frozen=True):
 
 
 class ReadMarkets(Struct, frozen=True):
-    """Read the rules of all instruments."""
+    """Read the trading filters of all instruments."""
 
 
 class ReadQuote(Struct, frozen=True):

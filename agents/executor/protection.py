@@ -23,7 +23,7 @@ from quorum.agents.executor.state import (
     POLL_NS,
     WATCH_NS,
     Difference,
-    Line,
+    InstrumentState,
     Order,
     Placed,
     State,
@@ -53,19 +53,19 @@ class Cover(NamedTuple):
     trigger: Decimal
 
 
-def covers(line: Line) -> list[Cover]:
+def covers(inst: InstrumentState) -> list[Cover]:
     """Return the stops and targets that have something to close. Of two for one entry, the later counts."""
-    latest = {(o.lot, o.role): o for o in line.orders.values() if o.role in PROTECTIVE and o.is_wanted}
+    latest = {(o.lot, o.role): o for o in inst.orders.values() if o.role in PROTECTIVE and o.is_wanted}
     found: list[Cover] = []
     for order in latest.values():
-        request, lot = order.request, line.lots.get(order.lot)
+        request, lot = order.request, inst.lots.get(order.lot)
         held = lot.quantity if lot else ZERO if request.protects else order.left
         taken = total(cover.quantity for cover in found if cover.order.role == order.role)
-        quantity, trigger = min(held, order.left, line.closable(request.side) - taken), request.trigger_price
+        quantity, trigger = min(held, order.left, inst.closable(request.side) - taken), request.trigger_price
         if lot and request.trigger_distance:
             trigger = lot.first_price + _direction(order) * request.trigger_distance
         if quantity > ZERO and trigger is not None:
-            found.append(Cover(order, quantity, to_tick(trigger, line.market.tick_size)))
+            found.append(Cover(order, quantity, to_tick(trigger, inst.market.tick_size)))
     return found
 
 
@@ -82,295 +82,295 @@ def _direction(order: Order) -> int:
 # What follows without asking the venue
 
 
-def keep_stops(line: Line) -> None:
+def keep_stops(inst: InstrumentState) -> None:
     """Hold back the cancel of a stop while its entry's position is open and has no other stop.
 
     The desk cancels a stop only once it has booked the position as closed, so it has believed a false fill.
     """
-    stops = [order for order in line.orders.values() if order.role == "stop"]
+    stops = [order for order in inst.orders.values() if order.role == "stop"]
     for stop in stops:
         if reason := stop.cancel_reason or stop.refused_cancel:
-            lot = line.lots.get(stop.lot)
-            is_open = lot and lot.quantity and line.closable(stop.request.side)
+            lot = inst.lots.get(stop.lot)
+            is_open = lot and lot.quantity and inst.closable(stop.request.side)
             has_heir = any(other.lot == stop.lot and other is not stop and other.is_wanted for other in stops)
             stop.cancel_reason, stop.refused_cancel = ("", reason) if is_open and not has_heir else (reason, "")
 
 
-def obey_kill(state: State, line: Line) -> None:
+def obey_kill(state: State, inst: InstrumentState) -> None:
     """Do what a desk has left undone after a kill: withdraw the entries from before it, and trigger their stops.
 
     A position without a stop or a target stays open, since no approved order could close it.
     """
-    if state.now < state.killed_at + POLL_NS or any(order.role == "exit" for order in line.orders.values()):
+    if state.now < state.killed_at + POLL_NS or any(order.role == "exit" for order in inst.orders.values()):
         return
-    for order in line.orders.values():
+    for order in inst.orders.values():
         if order.role == "entry" and order.request.observed_at <= state.killed_at:
             order.cancel_reason = order.cancel_reason or "kill switch"
-    for order, _, _ in sorted(covers(line), key=lambda cover: cover.order.role != "stop"):
-        is_closing = any(other.is_triggered and other.lot == order.lot for other in line.orders.values())
+    for order, _, _ in sorted(covers(inst), key=lambda cover: cover.order.role != "stop"):
+        is_closing = any(other.is_triggered and other.lot == order.lot for other in inst.orders.values())
         if order.request.observed_at <= state.killed_at and not is_closing:
-            line.trigger(order)
+            inst.trigger(order)
 
 
-def settle(state: State, line: Line) -> None:
+def settle(state: State, inst: InstrumentState) -> None:
     """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
-    _reject_moves(state, line)
-    active = covers(line)
+    _reject_moves(state, inst)
+    active = covers(inst)
     for cover in active:
-        _watch(state, line, cover)
-    _settle_small_lots(state, line, active)
-    for order in list(line.orders.values()):
+        _watch(state, inst, cover)
+    _settle_small_lots(state, inst, active)
+    for order in list(inst.orders.values()):
         if order.role in PROTECTIVE:
-            if not any(cover.order is order and _awaits_venue(line, cover) for cover in active):
+            if not any(cover.order is order and _awaits_venue(inst, cover) for cover in active):
                 accept(state, order)
-        elif order.role == "exit" and not line.placed(order):
-            _settle_exit(state, line, order)
+        elif order.role == "exit" and not inst.placed(order):
+            _settle_exit(state, inst, order)
 
 
-def _reject_moves(state: State, line: Line) -> None:
+def _reject_moves(state: State, inst: InstrumentState) -> None:
     """Reject moved stops that come too late or that the venue does not take. The old stop then counts again."""
-    for order in list(line.orders.values()):
-        if order.request.replaces and not order.is_accepted and not line.placed(order):
-            old = line.orders.get(order.request.replaces)
+    for order in list(inst.orders.values()):
+        if order.request.replaces and not order.is_accepted and not inst.placed(order):
+            old = inst.orders.get(order.request.replaces)
             if old is None or old.is_triggered:
                 end(state, order, OrderRejected, NOT_RESTING)
-            elif order.failures > line.market.has_oco:  # after an OCO order, the stop is tried alone
+            elif order.failures > inst.market.has_oco:  # after an OCO order, the stop is tried alone
                 end(state, order, OrderRejected, order.last_reason)
 
 
-def _awaits_venue(line: Line, cover: Cover) -> bool:
+def _awaits_venue(inst: InstrumentState, cover: Cover) -> bool:
     """Return whether a moved stop must rest before it is accepted, since the desk then gives up the old one."""
     order = cover.order
-    will_rest = line.market.has_stops and not order.is_triggered and _tradable(line, cover.quantity, cover.trigger)
+    will_rest = inst.market.has_stops and not order.is_triggered and _tradable(inst, cover.quantity, cover.trigger)
     return bool(order.request.replaces and not order.is_accepted and will_rest)
 
 
-def _stands_in(line: Line, old: Order, cover: Cover) -> bool:
+def _stands_in(inst: InstrumentState, old: Order, cover: Cover) -> bool:
     """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
-    is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(line, cover)
-    return is_replaced and (line.is_guarded or not line.may_close)
+    is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(inst, cover)
+    return is_replaced and (inst.is_guarded or not inst.may_close)
 
 
-def _watch(state: State, line: Line, cover: Cover) -> None:
+def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
     order = cover.order
     if order.is_triggered:
         return
-    price = line.price(order.request.side, state.now)
+    price = inst.price(order.request.side, state.now)
     may_be_short = any(
-        (each.kind, each.instrument, rounds) == ("position", line.market.instrument, 1)
+        (each.kind, each.instrument, rounds) == ("position", inst.market.instrument, 1)
         for each, rounds in state.differences.items()
     )  # then the stop is too large, and a smaller one follows
     is_due = order.role == "stop" and order.failures >= MAX_FAILURES and not may_be_short
     if is_due:
-        held = abs(line.position)
+        held = abs(inst.position)
         part = "the position" if cover.quantity == held else f"{plain(cover.quantity)} of the {plain(held)} held"
         text = f"{part} is being closed, because its stop could not be placed ({order.last_reason})"
         advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
-        report(state, Difference("stop", line.market.instrument, text, advice))
+        report(state, Difference("stop", inst.market.instrument, text, advice))
     if price is not None and has_passed(order, cover.trigger, price):
         if not order.passed_at:
-            order.passed_at = line.quoted_at
-            line.doubt()
-        is_due |= not _rests(line, cover) or line.quoted_at - order.passed_at >= POLL_NS
+            order.passed_at = inst.quoted_at
+            inst.doubt()
+        is_due |= not _rests(inst, cover) or inst.quoted_at - order.passed_at >= POLL_NS
     elif price is not None:
         order.passed_at = 0
     if is_due:
-        line.trigger(order)
+        inst.trigger(order)
 
 
-def _settle_small_lots(state: State, line: Line, active: list[Cover]) -> None:
+def _settle_small_lots(state: State, inst: InstrumentState, active: list[Cover]) -> None:
     """Deal with triggered lots that are below the venue's minimum, once no larger lot is left.
 
     A stop may not trade more than its own entry, so closing several lots together takes an exit from the desk.
     """
     due = [cover.order for cover in active if cover.order.is_triggered]
-    if not due or not line.is_steady or _is_closing(line):
+    if not due or not inst.is_steady or _is_closing(inst):
         return
     order = due[0]
-    held, lots = line.closable(order.request.side), {cover.order.lot: cover.quantity for cover in active}.values()
-    if any(_tradable(line, quantity) for quantity in (*lots, held - total(lots))):
+    held, lots = inst.closable(order.request.side), {cover.order.lot: cover.quantity for cover in active}.values()
+    if any(_tradable(inst, quantity) for quantity in (*lots, held - total(lots))):
         return
-    if _tradable(line, held):
+    if _tradable(inst, held):
         end(state, order, OrderCanceled, TOO_SMALL_ALONE)
-    elif _is_dust(line, held):
-        if not line.live:  # an entry may still make the position sellable
-            _write_off(state, line, order, held)
+    elif _is_dust(inst, held):
+        if not inst.live:  # an entry may still make the position sellable
+            _write_off(state, inst, order, held)
     elif not any(each.is_reported for each in due):
         order.is_reported = True
-        least = plain(line.market.min_quantity or line.market.min_notional)
+        least = plain(inst.market.min_quantity or inst.market.min_notional)
         text = f"the position of {plain(held)} has reached its {order.role}, but the venue's minimum order is {least}"
-        report(state, Difference("stop", line.market.instrument, text, CLOSE_BY_HAND))
+        report(state, Difference("stop", inst.market.instrument, text, CLOSE_BY_HAND))
 
 
-def _settle_exit(state: State, line: Line, order: Order) -> None:
-    held = line.closable(order.request.side)
+def _settle_exit(state: State, inst: InstrumentState, order: Order) -> None:
+    held = inst.closable(order.request.side)
     if order.request.order_type != "market":
         end(state, order, OrderRejected, "an exit must be a market order")
     elif order.failures >= MAX_FAILURES:
         end(state, order, OrderRejected, order.last_reason)
     elif (
-        (line.is_steady or not (line.position or line.is_listed))
-        and not _awaits_entry(line, order)
-        and not _tradable(line, min(held, order.left))
+        (inst.is_steady or not (inst.position or inst.is_listed))
+        and not _awaits_entry(inst, order)
+        and not _tradable(inst, min(held, order.left))
     ):
-        if _is_dust(line, held):
-            if any(placed.order.role != "entry" for placed in line.live.values()):
+        if _is_dust(inst, held):
+            if any(placed.order.role != "entry" for placed in inst.live.values()):
                 return
-            _write_off(state, line, order, held)
+            _write_off(state, inst, order, held)
         end(state, order, OrderCanceled, "the rest is too small to trade" if held else "nothing is left to close")
 
 
-def _is_closing(line: Line) -> bool:
+def _is_closing(inst: InstrumentState) -> bool:
     """Return whether there is an exit, or a stop or target at the venue."""
-    has_exit = any(order.role == "exit" for order in line.orders.values())
-    return has_exit or any(placed.order.role != "entry" for placed in line.live.values())
+    has_exit = any(order.role == "exit" for order in inst.orders.values())
+    return has_exit or any(placed.order.role != "entry" for placed in inst.live.values())
 
 
-def _is_dust(line: Line, quantity: Decimal) -> bool:
+def _is_dust(inst: InstrumentState, quantity: Decimal) -> bool:
     """Return whether coins are a remainder that cannot be sold. A whole entry below a new minimum is not."""
-    if not (quantity and line.market.kind == "spot" and line.is_steady) or _tradable(line, quantity):
+    if not (quantity and inst.market.kind == "spot" and inst.is_steady) or _tradable(inst, quantity):
         return False
-    entries = (each for each in line.past.values() if each.order.role == "entry" and each.order.lot in line.lots)
+    entries = (each for each in inst.past.values() if each.order.role == "entry" and each.order.lot in inst.lots)
     return all(quantity < each.placement.quantity * KEPT for each in entries)
 
 
-def _write_off(state: State, line: Line, order: Order, quantity: Decimal) -> None:
+def _write_off(state: State, inst: InstrumentState, order: Order, quantity: Decimal) -> None:
     """Write off a whole position that should be sold and is below the venue's minimum."""
-    market, worth = line.market, to_cent(quantity * line.last_price)
+    market, worth = inst.market, to_cent(quantity * inst.last_price)
     if worth > max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST):
         text = f"{plain(quantity)}, worth {worth} {market.quote}, is less than the venue trades, and is booked as lost"
         advice = "It stays in the account without a stop. Have fees charged in another currency, or use larger orders."
         report(state, Difference("market", market.instrument, text, advice, halts=False))
-    name = derived_id(order.request.id, "dust", line.write_offs)
+    name = derived_id(order.request.id, "dust", inst.write_offs)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
-    write(state, PositionAdjusted, name, line.market.instrument, 0, **change)
+    write(state, PositionAdjusted, name, inst.market.instrument, 0, **change)
 
 
-def _tradable(line: Line, quantity: Decimal, price: Decimal | None = None) -> Decimal:
+def _tradable(inst: InstrumentState, quantity: Decimal, price: Decimal | None = None) -> Decimal:
     """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
-    market = line.market
+    market = inst.market
     quantity = floor_to_step(min(quantity, market.max_quantity or quantity), market.lot_size)
     if price is None:  # one absurd quote must not turn a position into dust
-        price = max(line.last_price, line.cost / line.position / 2 if line.position else ZERO)
+        price = max(inst.last_price, inst.cost / inst.position / 2 if inst.position else ZERO)
     is_cheap = market.kind == "spot" and quantity * price < market.min_notional
     return ZERO if is_cheap or quantity < market.min_quantity else quantity
 
 
-def _rests(line: Line, cover: Cover) -> bool:
-    resting = total(placed.left for placed in line.placed(cover.order) if placed.status in ("open", "ending"))
-    return bool(resting) and not _tradable(line, max(cover.quantity - resting, ZERO), cover.trigger)
+def _rests(inst: InstrumentState, cover: Cover) -> bool:
+    resting = total(placed.left for placed in inst.placed(cover.order) if placed.status in ("open", "ending"))
+    return bool(resting) and not _tradable(inst, max(cover.quantity - resting, ZERO), cover.trigger)
 
 
-def _awaits_entry(line: Line, order: Order) -> bool:
+def _awaits_entry(inst: InstrumentState, order: Order) -> bool:
     return any(
         other.role == "entry" and other.arrival < order.arrival and other.request.side != order.request.side
-        for other in line.orders.values()
+        for other in inst.orders.values()
     )
 
 
 # What to ask of the venue
 
 
-def tasks(state: State, line: Line) -> Iterator[Task]:
+def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     """Yield the steps that bring the venue closer to what should be there."""
-    active = covers(line)
-    closer, quantity = _closer(state, line, active)
+    active = covers(inst)
+    closer, quantity = _closer(state, inst, active)
     stops = [cover for cover in active if cover.order.role == "stop"]
-    if line.may_close and not _is_suspended(line):  # no stop makes room for an order that cannot be sent
-        stops = [each for each in stops if not (each.order.is_triggered or _displaces(line, closer, each.order))]
-    for placed in line.live.values():
+    if inst.may_close and not _is_suspended(inst):  # no stop makes room for an order that cannot be sent
+        stops = [each for each in stops if not (each.order.is_triggered or _displaces(inst, closer, each.order))]
+    for placed in inst.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
-            stop = line.live.get(placed.partner) if placed.order.role == "target" else placed
+            stop = inst.live.get(placed.partner) if placed.order.role == "target" else placed
             if stop is None or not any(
-                cover.order is stop.order or _stands_in(line, stop.order, cover) for cover in stops
+                cover.order is stop.order or _stands_in(inst, stop.order, cover) for cover in stops
             ):
                 yield Task(Rank.CANCEL, placed)
-        elif placed.order.role != "entry" and placed.is_steady and placed.left > line.closable(placed.placement.side):
+        elif placed.order.role != "entry" and placed.is_steady and placed.left > inst.closable(placed.placement.side):
             yield Task(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
-    if line.may_close:
-        if closer and quantity and _has_room(line, closer, quantity):
+    if inst.may_close:
+        if closer and quantity and _has_room(inst, closer, quantity):
             yield Task(Rank.PROTECT, [Draft(closer, "market", quantity)])
-        for cover in (each for each in stops if line.market.has_stops and not each.order.is_triggered):
-            yield from _rest(line, cover, active)
+        for cover in (each for each in stops if inst.market.has_stops and not each.order.is_triggered):
+            yield from _rest(inst, cover, active)
     if active:
-        every = POLL_NS if all(_rests(line, cover) for cover in active) else WATCH_NS
-        yield Task(Rank.POLL, ReadQuote(line.market.instrument), line.quoted_at + every)
+        every = POLL_NS if all(_rests(inst, cover) for cover in active) else WATCH_NS
+        yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
 
 
-def _closer(state: State, line: Line, active: list[Cover]) -> tuple[Order | None, Decimal]:
+def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[Order | None, Decimal]:
     """Return the one order that closes at market now, and the quantity to send, which is 0 while one is under way."""
-    for placed in line.live.values():
+    for placed in inst.live.values():
         if placed.order.role != "entry" and placed.placement.order_type == "market":
             return placed.order, ZERO
-    if line.has_unknown_closer or _is_suspended(line):
+    if inst.has_unknown_closer or _is_suspended(inst):
         return None, ZERO
-    wanted = [(cover.order, _tradable(line, cover.quantity)) for cover in active if cover.order.is_triggered]
-    for order in line.orders.values():
-        if order.role == "exit" and order.is_wanted and not _awaits_entry(line, order):
-            wanted.append((order, min(order.left, line.closable(order.request.side))))  # noqa: PERF401
-    ready = [(order, _tradable(line, size)) for order, size in wanted if size and order.retry_at <= state.now]
-    ready = [(order, size) for order, size in ready if size or _is_dust(line, line.closable(order.request.side))]
-    return min(ready, key=lambda pair: (not pair[1], not _has_room(line, *pair))) if ready else (None, ZERO)
+    wanted = [(cover.order, _tradable(inst, cover.quantity)) for cover in active if cover.order.is_triggered]
+    for order in inst.orders.values():
+        if order.role == "exit" and order.is_wanted and not _awaits_entry(inst, order):
+            wanted.append((order, min(order.left, inst.closable(order.request.side))))  # noqa: PERF401
+    ready = [(order, _tradable(inst, size)) for order, size in wanted if size and order.retry_at <= state.now]
+    ready = [(order, size) for order, size in ready if size or _is_dust(inst, inst.closable(order.request.side))]
+    return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)
 
 
-def _is_suspended(line: Line) -> bool:
+def _is_suspended(inst: InstrumentState) -> bool:
     """Return whether a stop rests in a suspended market, where it could not be placed again."""
-    return line.market.status == "suspended" and any(placed.order.role == "stop" for placed in line.live.values())
+    return inst.market.status == "suspended" and any(placed.order.role == "stop" for placed in inst.live.values())
 
 
-def _displaces(line: Line, closer: Order | None, resting: Order) -> bool:
+def _displaces(inst: InstrumentState, closer: Order | None, resting: Order) -> bool:
     """Return whether a stop or target must leave before `closer` is sent."""
-    if closer is None or _may_overlap(line, closer):
+    if closer is None or _may_overlap(inst, closer):
         return False
     return closer.role == "exit" or closer.lot == resting.lot
 
 
-def _may_overlap(line: Line, order: Order) -> bool:
+def _may_overlap(inst: InstrumentState, order: Order) -> bool:
     """Return whether an exit keeps getting lost, so that reduce-only must keep it apart from the stops."""
-    return line.is_guarded and order.role == "exit" and order.unplaced >= MAX_LOST
+    return inst.is_guarded and order.role == "exit" and order.unplaced >= MAX_LOST
 
 
-def _has_room(line: Line, closer: Order, quantity: Decimal) -> bool:
+def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
-    in_the_way = [p for p in _closing(line, side) if p.order.role in PROTECTIVE and _displaces(line, closer, p.order)]
+    in_the_way = [p for p in _closing(inst, side) if p.order.role in PROTECTIVE and _displaces(inst, closer, p.order)]
     if not in_the_way:
-        return quantity <= _free(line, side) or _may_overlap(line, closer)
-    spares_no_lot = closer.role == "exit" or line.closable(side) - quantity < line.market.lot_size
+        return quantity <= _free(inst, side) or _may_overlap(inst, closer)
+    spares_no_lot = closer.role == "exit" or inst.closable(side) - quantity < inst.market.lot_size
     is_stuck = all(placed.status == "canceling" and placed.cancels >= MAX_CANCELS for placed in in_the_way)
-    return line.is_guarded and spares_no_lot and is_stuck
+    return inst.is_guarded and spares_no_lot and is_stuck
 
 
-def _closing(line: Line, side: Side) -> list[Placed]:
+def _closing(inst: InstrumentState, side: Side) -> list[Placed]:
     """Return the live placements that close a position. Of the two legs of an OCO order, only the stop counts."""
-    closing = (p for p in line.live.values() if p.order.role != "entry" and p.placement.side == side)
-    return [placed for placed in closing if not (placed.order.role == "target" and placed.partner in line.live)]
+    closing = (p for p in inst.live.values() if p.order.role != "entry" and p.placement.side == side)
+    return [placed for placed in closing if not (placed.order.role == "target" and placed.partner in inst.live)]
 
 
-def _free(line: Line, side: Side) -> Decimal:
+def _free(inst: InstrumentState, side: Side) -> Decimal:
     """Return the quantity that another order may close."""
-    return line.closable(side) - total(p.left for p in _closing(line, side) if not _may_overlap(line, p.order))
+    return inst.closable(side) - total(p.left for p in _closing(inst, side) if not _may_overlap(inst, p.order))
 
 
-def _rest(line: Line, cover: Cover, active: list[Cover]) -> Iterator[Task]:
+def _rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
     """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
     stop = cover.order
-    slices = [p for p in _closing(line, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
-    leaving = [p for p in slices if p.order is not stop and stop.request.replaces and line.is_guarded]
+    slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
+    leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
     slices = [placed for placed in slices if placed not in leaving]
     lacking = cover.quantity - total(placed.left for placed in slices)
-    if lacking >= ZERO and not (lacking := floor_to_step(lacking, line.market.lot_size)):
+    if lacking >= ZERO and not (lacking := floor_to_step(lacking, inst.market.lot_size)):
         return  # a stop in an older, finer lot size stays
-    lacking = min(lacking, line.market.max_quantity or lacking)
-    most = MAX_SLICES if stop.lot in line.orders else MAX_SLICES + 1
-    if lacking < ZERO or len(slices) >= most or not _tradable(line, lacking, cover.trigger):
+    lacking = min(lacking, inst.market.max_quantity or lacking)
+    most = MAX_SLICES if stop.lot in inst.orders else MAX_SLICES + 1
+    if lacking < ZERO or len(slices) >= most or not _tradable(inst, lacking, cover.trigger):
         if slices and all(placed.is_steady for placed in slices):
             smallest = min(slices, key=lambda placed: placed.left)
-            grown = _tradable(line, smallest.left + max(lacking, ZERO), cover.trigger)
+            grown = _tradable(inst, smallest.left + max(lacking, ZERO), cover.trigger)
             if lacking < ZERO or grown >= smallest.left * (1 + MIN_GROWTH):
                 yield Task(Rank.CANCEL, smallest)
-    elif lacking <= _free(line, stop.request.side) + total(placed.left for placed in leaving):
+    elif lacking <= _free(inst, stop.request.side) + total(placed.left for placed in leaving):
         drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
-        for target, quantity, trigger in active if line.market.has_oco and not stop.failures else ():
+        for target, quantity, trigger in active if inst.market.has_oco and not stop.failures else ():
             if (
                 target.role == "target"
                 and target.lot == stop.lot

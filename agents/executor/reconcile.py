@@ -26,7 +26,7 @@ from quorum.agents.executor.state import (
     RECONCILE_NS,
     WATCH_NS,
     Difference,
-    Line,
+    InstrumentState,
     State,
     covered,
 )
@@ -41,13 +41,13 @@ BALANCE_TOLERANCE = Decimal("0.0001")
 def reads(state: State) -> list[Command]:
     """Return the reads of one round."""
     commands: list[Command] = []
-    for key, line in state.lines.items():
-        if line.is_listed:
+    for key, inst in state.instruments.items():
+        if inst.is_listed:
             commands.append(ReadOrders(key))
-        if line.is_listed and line.opened_at:
-            commands.append(ReadTrades(key, line.trades_until - OVERLAP_NS))
-            if line.market.kind == "perpetual":
-                commands.append(ReadFunding(key, line.funding_until - OVERLAP_NS))
+        if inst.is_listed and inst.opened_at:
+            commands.append(ReadTrades(key, inst.trades_until - OVERLAP_NS))
+            if inst.market.kind == "perpetual":
+                commands.append(ReadFunding(key, inst.funding_until - OVERLAP_NS))
     state.failed_reads, state.skipped = 0, set()
     return [*commands, ReadHoldings()]
 
@@ -63,26 +63,26 @@ def on_read(state: State, result: object) -> None:
 def on_failure(state: State) -> None:
     """Skip a read that keeps failing, so that one instrument cannot hold up the others."""
     state.failed_reads += 1
-    line = state.lines.get(instrument_of(state.round[0]))
-    if line and (line.failing_since or line.market.instrument in state.skipped or state.failed_reads >= MAX_FAILURES):
-        state.skipped.add(line.market.instrument)
+    inst = state.instruments.get(instrument_of(state.round[0]))
+    if inst and (inst.failing_since or inst.market.instrument in state.skipped or state.failed_reads >= MAX_FAILURES):
+        state.skipped.add(inst.market.instrument)
         on_read(state, None)
 
 
 def _compare(state: State, holdings: Holdings) -> None:
     """Report what differs for the second time, and record where book and venue agree."""
     found: list[Difference] = []
-    for key, line in state.lines.items():
-        if key in state.skipped and not line.failing_since:  # the venue answers, so it may have dropped the instrument
-            line.failing_since = state.now
+    for key, inst in state.instruments.items():
+        if key in state.skipped and not inst.failing_since:  # the venue answers, so it may have dropped the instrument
+            inst.failing_since = state.now
             state.recheck_markets()
         elif key not in state.skipped:
-            line.failing_since = 0
-        found += trouble(state, line)
-        if line.is_listed:
-            works = line.is_reachable and line.market.status == "trading"  # if not, stuck orders are no surprise
-            found += [replace(each, halts=works) for each in _stuck(state, line)]
-            found += [*_forgotten(line), *_position(state, line, holdings.locked.get(key, ZERO))]
+            inst.failing_since = 0
+        found += trouble(state, inst)
+        if inst.is_listed:
+            works = inst.is_reachable and inst.market.status == "trading"  # if not, stuck orders are no surprise
+            found += [replace(each, halts=works) for each in _stuck(state, inst)]
+            found += [*_forgotten(inst), *_position(state, inst, holdings.locked.get(key, ZERO))]
     is_halted = any(each.halts for each in found)
     balance = None if is_halted else _comparable_balance(state, holdings)
     drift = None if balance is None else _drift(state, balance)
@@ -93,122 +93,123 @@ def _compare(state: State, holdings: Holdings) -> None:
     if drift in state.lasting:  # a deposit is reported once; the new balance is then the reference
         del state.differences[drift]
         state.balance, drift = None, None
-    for line in () if is_halted else state.lines.values():
-        _agree(state, line, None if drift else balance)
-    is_in_doubt = 1 in state.differences.values() or any(line.unexplained for line in state.lines.values())
+    for inst in () if is_halted else state.instruments.values():
+        _agree(state, inst, None if drift else balance)
+    is_in_doubt = 1 in state.differences.values() or any(inst.unexplained for inst in state.instruments.values())
     state.reconciled_at = state.now
     state.reconcile_at = state.now + (POLL_NS if is_in_doubt or state.skipped else RECONCILE_NS)
-    derivatives = (line for line in state.lines.values() if line.market.kind != "spot" and line.is_reachable)
-    if any(not (line.is_confirmed or line.may_close) for line in derivatives):
+    derivatives = (inst for inst in state.instruments.values() if inst.market.kind != "spot" and inst.is_reachable)
+    if any(not (inst.is_confirmed or inst.may_close) for inst in derivatives):
         state.reconcile_at = state.now + WATCH_NS  # a stop may be waiting
 
 
-def _agree(state: State, line: Line, balance: Decimal | None) -> None:
+def _agree(state: State, inst: InstrumentState, balance: Decimal | None) -> None:
     """Record an agreement every day, and whenever it settles something that a restart must know."""
-    key, is_new_balance = line.market.instrument, state.balance is None and balance is not None
-    is_due = state.now - line.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(line)
-    if is_due and _is_comparable(line) and not line.unexplained:
-        name, other = derived_id(key, f"{state.book}/reconciled", state.now), plain(line.held - line.position)
-        write(state, AccountReconciled, name, key, line.trades_until, balance=balance, other_holding=other)
+    key, is_new_balance = inst.market.instrument, state.balance is None and balance is not None
+    is_due = state.now - inst.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(inst)
+    if is_due and _is_comparable(inst) and not inst.unexplained:
+        name, other = derived_id(key, f"{state.book}/reconciled", state.now), plain(inst.held - inst.position)
+        write(state, AccountReconciled, name, key, inst.trades_until, balance=balance, other_holding=other)
 
 
-def _is_comparable(line: Line) -> bool:
-    return line.is_reachable and (line.is_steady or not line.opened_at)
+def _is_comparable(inst: InstrumentState) -> bool:
+    return inst.is_reachable and (inst.is_steady or not inst.opened_at)
 
 
-def _has_lost_placement(line: Line) -> bool:
+def _has_lost_placement(inst: InstrumentState) -> bool:
     """Return whether an order may have traded unseen since book and venue agreed. Only brokers forget trades."""
-    lost = (each for each in line.past.values() if each.status == "lost" and each.changed_at > line.agreed_at)
-    return line.market.kind != "spot" and any(lost)
+    lost = (each for each in inst.past.values() if each.status == "lost" and each.changed_at > inst.agreed_at)
+    return inst.market.kind != "spot" and any(lost)
 
 
-def _position(state: State, line: Line, locked: Decimal) -> Iterator[Difference]:
+def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[Difference]:
     """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
-    key, change = line.market.instrument, line.held - line.other - line.position
-    if not line.opened_at:
-        line.is_confirmed = True
-        is_undeclared = abs(line.held) - covered(line.other, line.held) >= line.market.lot_size
-        if _is_comparable(line) and (is_undeclared or (line.position and change)):
+    key, change = inst.market.instrument, inst.held - inst.other - inst.position
+    if not inst.opened_at:
+        inst.is_confirmed = True
+        is_undeclared = abs(inst.held) - covered(inst.other, inst.held) >= inst.market.lot_size
+        if _is_comparable(inst) and (is_undeclared or (inst.position and change)):
             advice = (
                 "Close it at the venue, or list it under `other_holdings` of the account."
                 " A book with paper fills needs a new name."
             )
-            text = f"the book holds {plain(line.position)}, the venue {plain(line.held - line.other)}"
+            text = f"the book holds {plain(inst.position)}, the venue {plain(inst.held - inst.other)}"
             yield Difference("position", key, text, advice)
         return
-    may_be_ours = _has_lost_placement(line)
-    by_owner = max(locked - total(each.left for each in line.live.values() if each.placement.side == "sell"), ZERO)
-    held = line.held - by_owner - (line.other if may_be_ours else ZERO)
-    shortfall = abs(line.position) - covered(line.position, held)
-    line.is_confirmed |= not shortfall
-    if all(placed.order.role != "entry" for placed in line.live.values()):  # an unbooked entry would hide it
-        line.shortfall = min(line.shortfall, shortfall)
+    may_be_ours = _has_lost_placement(inst)
+    by_owner = max(locked - total(each.left for each in inst.live.values() if each.placement.side == "sell"), ZERO)
+    held = inst.held - by_owner - (inst.other if may_be_ours else ZERO)
+    shortfall = abs(inst.position) - covered(inst.position, held)
+    inst.is_confirmed |= not shortfall
+    if all(placed.order.role != "entry" for placed in inst.live.values()):  # an unbooked entry would hide it
+        inst.shortfall = min(inst.shortfall, shortfall)
     is_whole = not (shortfall or (change and may_be_ours))
-    line.is_counted = is_whole and all(placed.is_steady for placed in line.live.values())
-    if not _is_comparable(line):  # no news either way, so what has been reported stands
+    inst.is_counted = is_whole and all(placed.is_steady for placed in inst.live.values())
+    if not _is_comparable(inst):  # no news either way, so what has been reported stands
         yield from (each for each in state.lasting if (each.kind, each.instrument) == ("position", key))
     elif not is_whole:
         advice = (
             "Look in the venue's history for a transfer or a trade, and undo it."
             " Or take the position out of the book with `quorum control write-off`."
         )
-        text = f"the book holds {plain(line.position)}, the venue {plain(held)}"
+        text = f"the book holds {plain(inst.position)}, the venue {plain(held)}"
         if by_owner:
             text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
         found = Difference("position", key, text, advice)
         if found in state.differences:
-            for order in line.orders.values() if shortfall > line.shortfall else ():
+            for order in inst.orders.values() if shortfall > inst.shortfall else ():
                 order.failures = 0  # they were too large
-            line.is_confirmed, line.shortfall = True, shortfall
+            inst.is_confirmed, inst.shortfall = True, shortfall
         yield found
     else:
-        if change and change == line.unexplained:
+        if change and change == inst.unexplained:
             name = derived_id(key, f"{state.book}/transfer", state.now)
             write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
-        line.shortfall, line.unexplained = ZERO, line.held - line.other - line.position
+        inst.shortfall, inst.unexplained = ZERO, inst.held - inst.other - inst.position
 
 
-def _forgotten(line: Line) -> Iterator[Difference]:
-    for order in line.forgotten or ():
+def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
+    for order in inst.forgotten or ():
         text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
         advice = "Cancel it at the venue, and check that no other cluster runs this book."
-        yield Difference("order", line.market.instrument, text, advice)
+        yield Difference("order", inst.market.instrument, text, advice)
 
 
-def _stuck(state: State, line: Line) -> Iterator[Difference]:
-    key, long_ago = line.market.instrument, state.now - line.market.in_flight_s * NS_PER_S
-    is_brief_outage = line.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
-    for name, placed in line.live.items():
-        if line.unlisted(placed) and ((placed.changed_at < long_ago and not is_brief_outage) or state.is_read_only):
+def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
+    key, long_ago = inst.market.instrument, state.now - inst.market.in_flight_s * NS_PER_S
+    is_brief_outage = inst.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
+    for name, placed in inst.live.items():
+        if inst.unlisted(placed) and ((placed.changed_at < long_ago and not is_brief_outage) or state.is_read_only):
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = "Check the position and its stop at the venue now, then see Missing trades in docs/executor.md."
             yield Difference("trades", key, text, advice)
         elif placed.status in ("sent", "canceling") and placed.changed_at < long_ago - RECONCILE_NS:
             text = f"the venue does not say what became of order {name}"
             yield Difference("order", key, text, "Cancel it at the venue, and check that the position has a stop.")
-    for order in line.orders.values():
-        if order.refused_cancel and line.position:
-            text = f"the desk has canceled the stop of a position of {plain(line.position)}; the executor keeps it"
+    for order in inst.orders.values():
+        if order.refused_cancel and inst.position:
+            text = f"the desk has canceled the stop of a position of {plain(inst.position)}; the executor keeps it"
             advice = "The desk has the wrong position: find the fill that the venue does not list."
             yield Difference("stop", key, text, advice)
-        elif order.is_triggered and order.failures >= MAX_FAILURES and line.position:
+        elif order.is_triggered and order.failures >= MAX_FAILURES and inst.position:
             text = f"the venue refuses to close the position for its {order.role}"
             yield Difference("stop", key, text, CLOSE_BY_HAND)
         elif (
-            order.unplaced >= MAX_UNPLACED and line.position and (order.is_triggered or order.role in ("stop", "exit"))
+            order.unplaced >= MAX_UNPLACED and inst.position and (order.is_triggered or order.role in ("stop", "exit"))
         ):
             advice = "Protect or close the position at the venue now, and check that the account may still trade."
             yield Difference("stop", key, f"the venue answers, but does not take the {order.role}", advice)
 
 
 def _comparable_balance(state: State, holdings: Holdings) -> Decimal | None:
-    """Return the balance, unless it is in motion. Brokers settle open positions in ways that no ledger here shows."""
-    lines = [line for line in state.lines.values() if line.is_listed]
+    """Return the balance, unless it is in motion. Brokers settle open positions without a trade that shows it."""
+    instruments = [inst for inst in state.instruments.values() if inst.is_listed]
     is_moving = any(
-        line.other if line.market.kind == "perpetual" else line.market.kind != "spot" and line.held for line in lines
+        inst.other if inst.market.kind == "perpetual" else inst.market.kind != "spot" and inst.held
+        for inst in instruments
     )
-    if lines and all(map(_is_comparable, lines)) and not is_moving:
-        return plain(holdings.balances.get(lines[0].market.quote, ZERO))
+    if instruments and all(map(_is_comparable, instruments)) and not is_moving:
+        return plain(holdings.balances.get(instruments[0].market.quote, ZERO))
     return None
 
 
@@ -216,8 +217,8 @@ def _drift(state: State, balance: Decimal) -> Difference | None:
     if state.balance is None:
         return None
     expected = state.balance + margined_cost(state)
-    market = next(line.market for line in state.lines.values() if line.is_listed)
-    size = max(abs(expected), *(abs(line.cost) for line in state.lines.values()))
+    market = next(inst.market for inst in state.instruments.values() if inst.is_listed)
+    size = max(abs(expected), *(abs(inst.cost) for inst in state.instruments.values()))
     if abs(balance - expected) <= size * BALANCE_TOLERANCE:
         return None
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
@@ -225,7 +226,7 @@ def _drift(state: State, balance: Decimal) -> Difference | None:
     return Difference("balance", market.instrument, text, advice, halts=False)
 
 
-def unprotected(line: Line) -> Decimal:
+def unprotected(inst: InstrumentState) -> Decimal:
     """Return the whole lots of a position for which no stop is known to rest, as after a trade by hand."""
-    resting = total(each.left for each in line.live.values() if each.order.role == "stop" and each.status == "open")
-    return plain(floor_to_step(max(abs(line.position) - resting, ZERO), line.market.lot_size))
+    resting = total(each.left for each in inst.live.values() if each.order.role == "stop" and each.status == "open")
+    return plain(floor_to_step(max(abs(inst.position) - resting, ZERO), inst.market.lot_size))

@@ -13,7 +13,7 @@ from quorum.agents.executor.state import (
     POLL_NS,
     RECONCILE_NS,
     Backoff,
-    Line,
+    InstrumentState,
     Order,
     Placed,
     State,
@@ -26,96 +26,96 @@ from quorum.schemas.venue import OrderReport, Placement, Refusal
 
 def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
     """Apply the answer to a placement. A leg that it leaves out, or calls a duplicate, is looked up."""
-    line = state.lines[placements[0].instrument]
+    inst = state.instruments[placements[0].instrument]
     for placement in placements:
-        placed = line.live[placement.id]
+        placed = inst.live[placement.id]
         if isinstance(result, Refusal):
             if result.kind != "duplicate":
-                _refuse(state, line, placed, result)
+                _refuse(state, inst, placed, result)
         elif listed := next((each for each in result if each.id == placement.id), None):
-            _see(state, line, placed, listed)
+            _see(state, inst, placed, listed)
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
     """Apply a lookup. That the venue does not know an order counts only once the request can no longer arrive."""
-    line = state.lines[placement.instrument]
-    placed = line.live.get(placement.id) or line.past[placement.id]
+    inst = state.instruments[placement.instrument]
+    placed = inst.live.get(placement.id) or inst.past[placement.id]
     placed.found_at, placed.found_turn = state.asked_at, state.turn
-    deadline = _deadline(line, placement)
+    deadline = _deadline(inst, placement)
     if listed is not None:
-        _see(state, line, placed, listed)
+        _see(state, inst, placed, listed)
     elif state.asked_at <= deadline:
         placed.find_at = min(state.again_at(placed.changed_at), deadline + 1)
     else:
-        _miss(state, line, placed)
+        _miss(state, inst, placed)
 
 
-def _miss(state: State, line: Line, placed: Placed) -> None:
+def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order = placed.order
     order.failures += placed.status == "sent" and order.role == "stop"
     order.unplaced += placed.status == "sent"
-    if order.role == "exit" and order.unplaced >= MAX_LOST and not line.is_guarded:
+    if order.role == "exit" and order.unplaced >= MAX_LOST and not inst.is_guarded:
         order.retry_at = state.now + RECONCILE_NS  # the stop returns meanwhile
     signal(state, placed, "absent", reason="the venue does not know the order")
     placed.find_at = NEVER
-    _recount(state, line)
+    _recount(state, inst)
 
 
-def on_open_orders(state: State, line: Line, listing: Sequence[OrderReport]) -> None:
+def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
     """Apply the list of open orders. One of ours that is missing from it is looked up.
 
     If lookups fail, a second list without the order stands in for them, and the trades then show what it has filled.
     The owner's orders are ignored. One that only a lost part of the log explains may have traded once it is gone.
     """
-    line.orders_at, forgotten = state.now + POLL_NS, []
-    for placed in line.live.values():
-        if _should_be_listed(state, line, placed):
+    inst.orders_at, forgotten = state.now + POLL_NS, []
+    for placed in inst.live.values():
+        if _should_be_listed(state, inst, placed):
             placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
     for listed in listing:
         # A MetaTrader broker may overwrite the comment that holds the client id.
-        by_number = (each for each in line.live.values() if not listed.id and listed.venue_order in each.venue_orders)
-        ours = line.known(listed.id) or next(by_number, None)
+        by_number = (each for each in inst.live.values() if not listed.id and listed.venue_order in each.venue_orders)
+        ours = inst.known(listed.id) or next(by_number, None)
         if ours and ours.status != "ended":
-            _see(state, line, ours, listed)
+            _see(state, inst, ours, listed)
         elif ours or sealed(state.book, listed.id) == listed.id:
             forgotten.append(listed)
-            line.client_ids[listed.venue_order] = listed.id
-    if forgotten != line.forgotten:
-        line.forgotten = forgotten
-        _recount(state, line)
-    for placed in list(line.live.values()):
+            inst.client_ids[listed.venue_order] = listed.id
+    if forgotten != inst.forgotten:
+        inst.forgotten = forgotten
+        _recount(state, inst)
+    for placed in list(inst.live.values()):
         cannot_find = state.backoffs.get((Find, placed.placement.id), Backoff()).failures >= MAX_FAILURES
-        if cannot_find and _should_be_listed(state, line, placed) and 0 < placed.unlisted_at <= state.now - POLL_NS:
-            _miss(state, line, placed)
+        if cannot_find and _should_be_listed(state, inst, placed) and 0 < placed.unlisted_at <= state.now - POLL_NS:
+            _miss(state, inst, placed)
 
 
-def _should_be_listed(state: State, line: Line, placed: Placed) -> bool:
+def _should_be_listed(state: State, inst: InstrumentState, placed: Placed) -> bool:
     """Return whether a placement is open unless it has ended. Only a lookup settles an entry: it could trade twice."""
     if placed.status == "sent":
-        return placed.order.role != "entry" and state.asked_at > _deadline(line, placed.placement)
+        return placed.order.role != "entry" and state.asked_at > _deadline(inst, placed.placement)
     return placed.status in ("open", "canceling")
 
 
-def _recount(state: State, line: Line) -> None:
+def _recount(state: State, inst: InstrumentState) -> None:
     """Have trades and holdings read before anything is closed."""
-    line.doubt()
-    line.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
+    inst.doubt()
+    inst.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
 
 
-def _deadline(line: Line, placement: Placement) -> int:
+def _deadline(inst: InstrumentState, placement: Placement) -> int:
     """Return when a placement is visible at the latest, even if a frozen executor sent it at the last moment."""
-    return placement.send_by + line.market.in_flight_s * NS_PER_S
+    return placement.send_by + inst.market.in_flight_s * NS_PER_S
 
 
-def _see(state: State, line: Line, placed: Placed, listed: OrderReport) -> None:
+def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderReport) -> None:
     if listed.status == "rejected" and placed.status == "sent" and not listed.filled:
-        _refuse(state, line, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue"))
+        _refuse(state, inst, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue"))
         return
     accept(state, placed.order, listed.venue_order)
     if placed.status == "sent":
         placed.order.unplaced = 0
     if listed.filled > max(placed.reported, placed.booked):
-        line.doubt()
+        inst.doubt()
     placed.reported, placed.unlisted_at = max(placed.reported, listed.filled), 0
     placement, is_young = placed.placement, state.now - placed.placement.send_by < NS_PER_MIN
     if listed.status == "open":
@@ -126,7 +126,7 @@ def _see(state: State, line: Line, placed: Placed, listed: OrderReport) -> None:
             placed.order.failures = 0
         return
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
-        line.doubt()
+        inst.doubt()
         if is_young:
             _fail(state, placed.order)
     reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
@@ -134,26 +134,26 @@ def _see(state: State, line: Line, placed: Placed, listed: OrderReport) -> None:
     placed.find_at = NEVER
 
 
-def _refuse(state: State, line: Line, placed: Placed, refusal: Refusal) -> None:
+def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusal) -> None:
     order = placed.order
     signal(state, placed, "refusal", reason=refusal.reason)
     if refusal.kind in ("busy", "late") or order.is_ended:
         order.unplaced += 1
         return
-    if refusal.kind == "invalid":  # the rules may have changed
+    if refusal.kind == "invalid":  # the trading filters may have changed
         state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
     elif refusal.kind == "funds":  # the account may have lost some of the position
         state.reconcile_at = min(state.reconcile_at, state.now)
     if order.role == "entry":
         end(state, order, OrderRejected, refusal.reason)
         return
-    line.doubt()  # the position may be smaller than it seems
-    if line.market.status == "suspended":  # nothing is given up for that
+    inst.doubt()  # the position may be smaller than it seems
+    if inst.market.status == "suspended":  # nothing is given up for that
         order.retry_at = state.now + RECONCILE_NS
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not order.is_triggered:
-        line.trigger(order)
+        inst.trigger(order)
     else:
         _fail(state, order)
 

@@ -25,10 +25,10 @@ POLL_NS = 10 * NS_PER_S
 WATCH_NS = 2 * NS_PER_S
 """Interval for prices while a trigger does not rest at the venue, and the age up to which a quote is used."""
 RECONCILE_NS = NS_PER_MIN
-RULES_NS = 15 * NS_PER_MIN
-"""Interval for the venue's rules while nothing is refused. An exchange's list of markets takes seconds to load."""
+FILTERS_NS = 15 * NS_PER_MIN
+"""Interval for trading filters while nothing is refused. An exchange's list of markets takes seconds to load."""
 OVERLAP_NS = 5 * NS_PER_MIN
-"""Each read of a ledger starts this long before the last one, for late entries and clock skew."""
+"""Each read of trades or funding starts this long before the last one, for late entries and clock skew."""
 MAX_FAILURES = 3
 """Number of failures in a row after which an order or a read is given up, or a stop closes its position."""
 MAX_LOST = 2
@@ -146,7 +146,7 @@ class Sighting(Struct, frozen=True):
     turn: int
 
 
-class Line(Struct):
+class InstrumentState(Struct):
     """Everything about one instrument."""
 
     market: Market
@@ -174,7 +174,7 @@ class Line(Struct):
     agreed_at: int = 0
     trades_until: int = 0
     funding_until: int = 0
-    """These ledgers are booked up to here. Reads advance both times ahead of the log."""
+    """Trades and funding are booked up to here. Reads advance both times ahead of the log."""
 
     entry_ban: str = ""
     """Why the worker allows no entries in this instrument; empty if it does."""
@@ -297,7 +297,7 @@ class State(Struct):
 
     book: str
     account: Account
-    lines: dict[str, Line]
+    instruments: dict[str, InstrumentState]
     strays: dict[str, Order] = {}
     """Unanswered orders in instruments of this venue that are not allowed."""
     seen: dict[str, int] = {}
@@ -326,7 +326,7 @@ class State(Struct):
     backoffs: dict[object, Backoff] = {}
     markets_at: int = NEVER
     markets_read_at: int = 0
-    """When a refusal or a failure calls for the venue's rules, and when they were last read."""
+    """When a refusal or a failure calls for the trading filters, and when they were last read."""
     round: list[Command] = []
     """Reads that the current reconciliation still needs."""
     failed_reads: int = 0
@@ -344,11 +344,11 @@ class State(Struct):
 
     def is_known_to_fail(self, command: Command) -> bool:
         """Return whether a call is about an instrument that fails while the venue answers otherwise."""
-        line = self.lines.get(instrument_of(command))
-        return line is not None and not line.is_reachable
+        inst = self.instruments.get(instrument_of(command))
+        return inst is not None and not inst.is_reachable
 
     def recheck_markets(self, after_ns: int = 0) -> None:
-        """Have the venue's rules read again, once their last reading is this old."""
+        """Have the trading filters read again, once their last reading is this old."""
         self.markets_at = min(self.markets_at, self.markets_read_at + after_ns)
 
     def again_at(self, since: int) -> int:

@@ -92,9 +92,9 @@ def reconcile(
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
         events, _, _, orphans = history(kafka, book.name)
         differences, missed = compare(book.name, account, opened, events, time.time_ns)
-        lines = restore(book.name, account, opened.instruments, opened.markets(), [*events, *missed]).lines
-    for key, line in lines.items():
-        if quantity := unprotected(line):
+        state = restore(book.name, account, opened.instruments, opened.markets(), [*events, *missed])
+    for key, inst in state.instruments.items():
+        if quantity := unprotected(inst):
             say(f"warning: no stop rests at the venue for {quantity:f} {key}")
     unbooked = list(filter(None, map(_unbooked, missed)))
     for difference in differences:

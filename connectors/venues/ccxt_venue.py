@@ -198,7 +198,7 @@ class CcxtVenue:
         self.exchange.load_markets(reload=True)
         self._listings, self._markets, self._is_loaded = {}, {}, False
         for name in (each.id for each in self.instruments):
-            with suppress(ccxt.BadSymbol, ArithmeticError):  # delisted, or listed without its rules
+            with suppress(ccxt.BadSymbol, ArithmeticError):  # delisted, or listed without its trading filters
                 self._listings[name] = self.exchange.market(name.partition("@")[0])
                 self._markets[name] = self._market(name, self._listings[name])
         self._is_loaded = True

@@ -92,7 +92,7 @@ class IbVenue:
         return Access(can_trade=None, can_withdraw=False, clock_skew_ms=(at_s - self._clock() // NS_PER_S) * 1000)
 
     def markets(self) -> list[Market]:
-        """Return the rules for each contract. Commissions are not a share of the value, so there are no rates."""
+        """Return the trading filters. Commissions are not a share of the value, so there are no rates."""
         self._details = self._read_details()
         return [
             Market(

@@ -104,24 +104,24 @@ class MetaTraderVenue:
         return Access(can_trade=can_trade, can_withdraw=False, clock_skew_ms=self._skew_ms, problems=tuple(problems))
 
     def markets(self) -> list[Market]:
-        """Return the rules for each symbol, and add it to the Market Watch, without which it has no prices."""
+        """Return the trading filters of each symbol, and add it to the Market Watch, without which it has no prices."""
         found = []
         for symbol, instrument in self._names.items():
             if not self._call("symbol_select", symbol):
                 continue
-            rules = self._call("symbol_info", symbol)
+            info = self._call("symbol_info", symbol)
             found.append(
                 Market(
                     instrument=instrument,
-                    kind="future" if rules["expiration_time"] else "margin",
-                    base=rules["currency_base"],
-                    quote=rules["currency_profit"],
-                    lot_size=rules["volume_step"],
-                    tick_size=rules["trade_tick_size"] or rules["point"],
-                    min_quantity=rules["volume_min"],
-                    multiplier=rules["trade_contract_size"],
-                    max_quantity=rules["volume_max"],
-                    status="suspended" if rules["trade_mode"] == DISABLED else "trading",
+                    kind="future" if info["expiration_time"] else "margin",
+                    base=info["currency_base"],
+                    quote=info["currency_profit"],
+                    lot_size=info["volume_step"],
+                    tick_size=info["trade_tick_size"] or info["point"],
+                    min_quantity=info["volume_min"],
+                    multiplier=info["trade_contract_size"],
+                    max_quantity=info["volume_max"],
+                    status="suspended" if info["trade_mode"] == DISABLED else "trading",
                     in_flight_s=IN_FLIGHT_S,
                 )
             )
@@ -240,13 +240,13 @@ class MetaTraderVenue:
 
     def _request(self, placement: Placement) -> dict[str, Any] | Refusal:
         """Translate an order. MetaTrader refuses a pending order that the market has reached, whatever its type."""
-        rules, quote = self._call("symbol_info", _symbol(placement.instrument)), self.quote(placement.instrument)
+        info, quote = self._call("symbol_info", _symbol(placement.instrument)), self.quote(placement.instrument)
         sells, is_stop = placement.side == "sell", placement.order_type == "stop"
         touch = quote.bid if sells else quote.ask
         price = placement.trigger_price or placement.limit_price or touch
         room = touch - price if sells else price - touch
         request = {
-            "symbol": rules["name"],
+            "symbol": info["name"],
             "volume": float(placement.quantity),
             "magic": _magic(placement.id),
             "comment": base64.b64encode(bytes.fromhex(placement.id)).decode().rstrip("="),
@@ -259,11 +259,11 @@ class MetaTraderVenue:
         if placement.trigger_price or placement.time_in_force == "post_only":
             reason = f"the market, at {touch}, has reached {price}"
             return Refusal(kind="would_trigger" if placement.trigger_price else "would_take", reason=reason)
-        allowed = rules["filling_mode"]
+        allowed = info["filling_mode"]
         filling = IMMEDIATE_OR_CANCEL if allowed & ALLOWS_IOC else FILL_OR_KILL if allowed & ALLOWS_FOK else RETURN
         slippage = room if placement.limit_price else touch / 100
         request |= {"action": DEAL, "type": MARKET + sells, "price": float(touch), "type_filling": filling}
-        return request | {"deviation": int(slippage / rules["point"])}
+        return request | {"deviation": int(slippage / info["point"])}
 
     def _report(self, order: dict[str, Any], *, is_open: bool) -> OrderReport:
         written = re.match(r"[A-Za-z0-9+/]{22}", order["comment"])

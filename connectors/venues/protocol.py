@@ -33,7 +33,7 @@ class Venue(Protocol):
         """Check the key and the clock."""
 
     def markets(self) -> list[Market]:
-        """Read the current rules of each instrument, leaving out those that the venue does not list."""
+        """Read the current trading filters of each instrument, leaving out those that the venue does not list."""
 
     def prepare(self, instrument: Instrument) -> None:
         """Set the leverage and margin mode that the book names."""

@@ -156,12 +156,12 @@ class VenueExecutor:
     def _vet_instruments(self, driver: Driver) -> None:
         """Allow entries only in instruments that fit the venue's rules and have the book's leverage."""
         for instrument in self._venue.instruments:
-            line, now = driver.state.lines[instrument.id], self._clock()
+            inst, now = driver.state.instruments[instrument.id], self._clock()
             market, ban, at = self._vetted.get(instrument.id, (None, "", 0))
-            if line.is_listed and (market != line.market or (ban and now - at > RECONCILE_NS)):
-                ban = self._objection(instrument, line.market)
-                self._vetted[instrument.id] = line.market, ban, now
-            line.entry_ban = ban
+            if inst.is_listed and (market != inst.market or (ban and now - at > RECONCILE_NS)):
+                ban = self._objection(instrument, inst.market)
+                self._vetted[instrument.id] = inst.market, ban, now
+            inst.entry_ban = ban
 
     def _objection(self, instrument: Instrument, market: Market) -> str:
         findings = [each for each in check_instrument(self._book, instrument, market) if each.verdict != "ok"]
@@ -226,5 +226,5 @@ def _difference_of(driver: Driver) -> str:
     """Return a lasting difference between book and venue, or an empty string."""
     state = driver.state
     found = (each for each in state.differences if each.halts)
-    lasting = (each for each in found if each in state.lasting or not state.lines[each.instrument].opened_at)
+    lasting = (each for each in found if each in state.lasting or not state.instruments[each.instrument].opened_at)
     return next((f"{each.instrument}: {each.text}; run `quorum venue reconcile`" for each in lasting), "")

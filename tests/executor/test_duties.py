@@ -361,6 +361,6 @@ def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: py
     case.orders += case.orders
     case.run(2)
     assert case.driver
-    state, line = case.driver.state, case.driver.state.lines[BTC]
-    assert max(len(state.seen), len(line.past), len(line.booked), len(line.lots), len(line.orders)) <= 8
+    state, inst = case.driver.state, case.driver.state.instruments[BTC]
+    assert max(len(state.seen), len(inst.past), len(inst.booked), len(inst.lots), len(inst.orders)) <= 8
     assert len(case.engine.fills) == len(case.written(OrderFilled)) == 40

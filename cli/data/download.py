@@ -95,18 +95,12 @@ async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> 
     from quorum.connectors.backfill.venue import Venue, connect
 
     async with Venue(connect(request.exchange), request.symbol) as venue:
-        if request.kind == "bars":
-            venue.check_candles(request.timeframe)
-        elif request.kind == "funding":
-            venue.check_funding()
-        else:
-            venue.check_trades()
         return await backfill(venue, store, request, progress)
 
 
 def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:
-    from quorum.connectors.backfill.spans import merged
     from quorum.connectors.importers.report import utc
+    from quorum.connectors.store.ranges import merged
 
     yield "requested", f"{utc(request.since_ns)} to {utc(request.until_ns)}"
     if outcome.begins_ns > request.since_ns:

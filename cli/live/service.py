@@ -159,8 +159,7 @@ class Service:
 
 def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Service:
     """Return the process of a feed. Raises QuorumError unless the file defines it."""
-    from quorum.connectors.feeds.kinds import open_feed
-    from quorum.connectors.feeds.settings import load_feeds, secrets_of
+    from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
     from quorum.schemas.topics import TOPIC_OF
     from quorum.streams.kafka.permissions import feed_roles
     from quorum.streams.processing.feeding import FeedHost

@@ -1,6 +1,6 @@
-"""The rules of `schemas.checks` for whole columns of market data.
+"""The checks of `schemas.checks` for whole columns of market data.
 
-Importers count and drop rows that break a rule; a replay rejects the file. Both use the same table of rules.
+Importers count and drop rows that fail a check; a replay rejects the file. Both use the same table.
 """
 
 from __future__ import annotations
@@ -16,21 +16,23 @@ from quorum.schemas.fields import FUNDING_RATE, POSITIVE_INT, PRICE, SIZE, SIZE_
 
 Columns = Mapping[str, npt.NDArray[Any]]
 Mask = npt.NDArray[np.bool_]
+Ints = npt.NDArray[np.int64]
+Floats = npt.NDArray[np.float64]
 
 
-class Rule(NamedTuple):
+class Check(NamedTuple):
     """A condition on one column."""
 
     field: str
     reason: str
-    """Reason why a value breaks the rule, worded to follow the value in a sentence."""
+    """Reason why a value fails the check, worded to follow the value in a sentence."""
     broken: Callable[[Columns], Mask]
     is_interval: bool = False
-    """Whether a column keeps the rule if its minimum and maximum do. Finding those is faster than building a mask."""
+    """Whether a column passes if its minimum and maximum do. Finding those is faster than building a mask."""
 
 
-def _time(field: str) -> Rule:
-    return Rule(
+def _time(field: str) -> Check:
+    return Check(
         field,
         "is not a time in nanoseconds since 1970 (before 2100)",
         lambda c: (c[field] <= EARLIEST_NS) | (c[field] >= LATEST_NS),
@@ -38,14 +40,14 @@ def _time(field: str) -> Rule:
     )
 
 
-def _bounded(field: str, bounds: Range) -> Rule:
-    return Rule(
+def _bounded(field: str, bounds: Range) -> Check:
+    return Check(
         field, bounds.refusal, lambda c: ~((c[field] >= bounds.low) & (c[field] <= bounds.high)), is_interval=True
     )
 
 
-def _in_range(field: str) -> Rule:
-    return Rule(field, "lies outside low to high", lambda c: (c[field] < c["low"]) | (c[field] > c["high"]))
+def _in_range(field: str) -> Check:
+    return Check(field, "lies outside low to high", lambda c: (c[field] < c["low"]) | (c[field] > c["high"]))
 
 
 def _skewed(columns: Columns) -> Mask:
@@ -57,29 +59,27 @@ def _skewed(columns: Columns) -> Mask:
 _TIMES = (
     _time("occurred_at"),
     _time("observed_at"),
-    Rule(
-        "observed_at",
-        f"lies more than {MAX_CLOCK_SKEW_NS / 1e9:g} s before occurred_at",
-        _skewed,
-    ),
+    Check("observed_at", f"lies more than {MAX_CLOCK_SKEW_NS / 1e9:g} s before occurred_at", _skewed),
 )
 
-RULES: dict[str, tuple[Rule, ...]] = {
+CHECKS: dict[str, tuple[Check, ...]] = {
     "bars": (
         *_TIMES,
         *(_bounded(field, PRICE) for field in ("open", "high", "low", "close")),
         _bounded("interval_ns", POSITIVE_INT),
         _bounded("volume", SIZE_OR_ZERO),
-        Rule("high", "is below low", lambda c: c["high"] < c["low"]),
+        Check("high", "is below low", lambda c: c["high"] < c["low"]),
         _in_range("open"),
         _in_range("close"),
     ),
+    "tweets": _TIMES,
+    "news": _TIMES,
     "funding": (*_TIMES, _bounded("rate", FUNDING_RATE)),
     "trades": (
         *_TIMES,
         _bounded("price", PRICE),
         _bounded("size", SIZE),
-        Rule("side", "is not 1, -1 or 0", lambda c: (c["side"] < -1) | (c["side"] > 1), is_interval=True),
+        Check("side", "is not 1, -1 or 0", lambda c: (c["side"] < -1) | (c["side"] > 1), is_interval=True),
     ),
     "quotes": (
         *_TIMES,
@@ -87,20 +87,20 @@ RULES: dict[str, tuple[Rule, ...]] = {
         _bounded("ask", PRICE),
         _bounded("bid_size", SIZE_OR_ZERO),
         _bounded("ask_size", SIZE_OR_ZERO),
-        Rule("bid", "is above ask: a crossed quote", lambda c: c["bid"] > c["ask"]),
+        Check("bid", "is above ask: a crossed quote", lambda c: c["bid"] > c["ask"]),
     ),
 }
-"""Rules by kind of row."""
+"""Checks by kind of row."""
 
 
-def faults(kind: str, columns: Columns) -> Iterator[tuple[Rule, Mask]]:
-    """Yield each rule that is broken, with the mask of the rows that break it. Columns are named as in the archive."""
-    for rule in RULES[kind]:
-        column = columns[rule.field]
-        if rule.is_interval and len(column):
+def faults(kind: str, columns: Columns) -> Iterator[tuple[Check, Mask]]:
+    """Yield each check that fails, with the mask of the rows that fail it. Columns are named as in the archive."""
+    for check in CHECKS[kind]:
+        column = columns[check.field]
+        if check.is_interval and len(column):
             extremes = np.array([column.min(), column.max()])  # NaN, if the column has one
-            if not rule.broken({rule.field: extremes}).any():
+            if not check.broken({check.field: extremes}).any():
                 continue
-        broken = rule.broken(columns)
+        broken = check.broken(columns)
         if broken.any():
-            yield rule, broken
+            yield check, broken

@@ -6,7 +6,7 @@ writing the same source again replaces its files. Files appear whole or not at a
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import pairwise
 from pathlib import Path
@@ -89,33 +89,14 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
 
     Rows may be in any order and must have the columns of `SCHEMAS[kind]`, without nulls. There is one file per day (for
     ticks per hour; for a week or more of bars, rates or few texts per month). Existing files of the source with the
-    same keys are replaced, and others are kept; see `discard`. A folder gets all files or, on an error or interrupt,
+    same keys are replaced, and others are kept. A folder gets all files or, on an error or interrupt,
     none; in a bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
     """
-    store = store_of(root)
+    store = FolderStore(root) if isinstance(root, Path) else root
     parts = _partitions(kind, _sorted(kind, _conform(kind, table)), source_digest(source))
     files = [(key, encoded(rows)) for key, rows in parts]
     put_all(store, files)
     return [key for key, _ in files]
-
-
-def discard(root: Path | Store, kind: str, source: str, keep: Sequence[str], within: str = "") -> int:
-    """Delete the files of a source except those in `keep`, and return the number of deleted files.
-
-    `within` restricts it to a folder of the topic, such as `year=2024/month=01/`.
-    """
-    store = store_of(root)
-    name = f"/{kind}-{source_digest(source)}.parquet"
-    listed = store.list(f"{TOPIC_FOLDERS[kind]}/{within}")
-    stale = sorted({each.key for each in listed if each.key.endswith(name)} - set(keep))
-    for key in stale:
-        store.delete(key)
-    return len(stale)
-
-
-def store_of(root: Path | Store) -> Store:
-    """Return the store of an archive."""
-    return FolderStore(root) if isinstance(root, Path) else root
 
 
 def _conform(kind: str, table: pa.Table) -> pa.Table:
@@ -184,9 +165,7 @@ def encoded(table: pa.Table) -> bytes:
     integers = {field.name for field in table.schema if field.type == pa.int64() and field.name not in REPEATED}
     if "key" in table.column_names:
         key = table["key"].combine_chunks()
-        if (
-            len(key.dictionary) > 1
-        ):  # a slice keeps the dictionary of the whole table; reduce it to the values that occur
+        if len(key.dictionary) > 1:  # a slice keeps the dictionary of the whole table
             key = key.dictionary_decode().dictionary_encode()
             table = table.set_column(table.schema.names.index("key"), "key", key)
     repeated = [field.name for field in table.schema if field.name in REPEATED or _repeats(table[field.name])]

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS
@@ -28,6 +29,15 @@ class ArchiveFile(NamedTuple):
     source: str
     """Digest of the source in the file's name; in a lake, its partition."""
     size: int
+
+
+class Series(NamedTuple):
+    """The rows of one kind for one instrument or subject."""
+
+    key: str
+    kind: str
+    interval_ns: int
+    """Length of bars; 0 for other kinds."""
 
 
 def archive_files(store: Store) -> list[ArchiveFile]:
@@ -60,6 +70,19 @@ def read_columns(store: Store, file: ArchiveFile, columns: Sequence[str]) -> pa.
         return table.select(list(columns)).cast(pa.schema(plain))
     except (pa.ArrowException, OSError) as error:
         raise ArchiveError(f"{store.where}/{file.key}: cannot be read: {error}") from None
+
+
+def read_series(
+    store: Store, file: ArchiveFile, columns: Sequence[str], key: str = ""
+) -> Iterator[tuple[Series, pa.Table]]:
+    """Yield columns of a file for each of its series, or for those of one key. Raises as `read_columns` does."""
+    is_bars = file.kind == "bars"
+    table = read_columns(store, file, list(dict.fromkeys(["key", *columns, *(["interval_ns"] if is_bars else [])])))
+    for name in [key] if key else pc.unique(table["key"]).to_pylist():
+        rows = table.filter(pc.equal(table["key"], name)).drop_columns("key")
+        for interval_ns in pc.unique(rows["interval_ns"]).to_pylist() if is_bars else [0]:
+            part = rows.filter(pc.equal(rows["interval_ns"], interval_ns)) if is_bars else rows
+            yield Series(name, file.kind, interval_ns), part
 
 
 def _open(store: Store, file: ArchiveFile) -> pa.NativeFile:

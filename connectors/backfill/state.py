@@ -1,6 +1,4 @@
-"""Progress of a backfill: a small file in the archive's folder `_backfill` that lists the completed spans. Readers skip
-it.
-"""
+"""Progress of a backfill: a small file in the archive's folder `_backfill` that lists the completed spans."""
 
 from __future__ import annotations
 
@@ -8,12 +6,14 @@ import msgspec
 import numpy as np
 
 from quorum.connectors.archive.folders import source_digest
-from quorum.connectors.backfill.spans import Span, merged
 from quorum.connectors.importers.report import utc
 from quorum.connectors.store.protocol import Store
+from quorum.connectors.store.ranges import merged
 from quorum.schemas.errors import ArchiveError
 
 FOLDER = "_backfill"
+Span = tuple[int, int]
+"""A time from its start to before its end, in ns."""
 
 
 class BackfillRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,7 +66,7 @@ class CompletedSpans:
         data = store.get(self._key)
         try:
             state = msgspec.json.decode(data, type=State) if data else None
-            self.spans: list[Span] = merged((_ns(lo), _ns(hi)) for lo, hi in state.whole) if state else []
+            self.spans: list[Span] = merged([(_ns(lo), _ns(hi)) for lo, hi in state.whole]) if state else []
         except (msgspec.MsgspecError, ValueError) as error:
             where = f"{store.where}/{self._key}"
             raise ArchiveError(
@@ -76,14 +76,8 @@ class CompletedSpans:
     def add(self, span: Span) -> None:
         """Record that all rows of a span are in the archive."""
         self.spans = merged([*self.spans, span])
-        state = State(
-            source=self._request.source,
-            exchange=self._request.exchange,
-            symbol=self._request.symbol,
-            instrument=self._request.instrument,
-            timeframe=self._request.timeframe,
-            whole=[(utc(lo), utc(hi)) for lo, hi in self.spans],
-        )
+        about = {name: getattr(self._request, name) for name in State.__struct_fields__ if name != "whole"}
+        state = State(**about, whole=[(utc(lo), utc(hi)) for lo, hi in self.spans])
         self._store.put(self._key, msgspec.json.format(msgspec.json.encode(state), indent=2) + b"\n")
 
 

@@ -17,7 +17,7 @@ from typing import Any, Self, TypeAlias
 import aiohttp
 import ccxt.async_support as ccxt
 
-from quorum.connectors.feeds.venue import asked_wait_s, check_responses, rates_between, why_no_rates
+from quorum.connectors.feeds.venue import TRAITS, Traits, asked_wait_s, check_responses, rates_between, why_no_rates
 from quorum.connectors.importers.report import printable
 from quorum.connectors.retries import backoff_s
 from quorum.schemas.base import NS_PER_MS
@@ -27,16 +27,14 @@ Candle: TypeAlias = list[Any]
 """Opening time in ms, open, high, low, close, volume."""
 Trade: TypeAlias = dict[str, Any]
 """A ccxt trade: timestamp in ms, id, price, amount, side."""
+CALLS = 8
+"""Maximum number of concurrent requests. ccxt enforces the exchange's own limits."""
 TRIES = 9
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 60.0
 PAGE_ROWS = 1_000
-"""Maximum number of trades per page on the exchanges below."""
+"""Maximum number of trades per page on the exchanges whose `Traits` have a `history`."""
 CANDLES = 500
 """Number of candles per page if ccxt does not know the exchange's limit."""
-NUMBERED = ("binance", "binanceus", "binanceusdm", "binancecoinm")
-"""Exchanges whose trades are fetched by number. They return aggregate trades, which are numbered consecutively."""
-CURSORED = ("kraken",)
-"""Exchanges whose trades are fetched by a cursor: a time in ns, which each response gives for the next request."""
 
 
 def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful type
@@ -56,12 +54,9 @@ class Venue:
     def __init__(self, exchange: Any, symbol: str) -> None:  # noqa: ANN401 - see `connect`
         """`exchange` comes from `connect`. Sends no request yet."""
         self.name: str = exchange.id
-        self.symbol = symbol
-        self.waited_s = 0.0
-        """Total time that requests were delayed after failures, in seconds."""
-        self._exchange = exchange
-        self._not_before = 0.0
-        """Earliest monotonic time of the next request. One rate limit delays all requests."""
+        self.symbol, self._exchange, self._history = symbol, exchange, TRAITS.get(self.name, Traits()).history
+        self._calls, self._not_before = asyncio.Semaphore(CALLS), 0.0
+        """`_not_before` is the earliest monotonic time of the next request. One rate limit delays all requests."""
 
     async def __aenter__(self) -> Self:
         """Load the exchange's markets. Raises VenueError if the symbol is unknown."""
@@ -82,24 +77,19 @@ class Venue:
         """Close the connections."""
         await self._exchange.close()
 
-    def check_candles(self, timeframe: str) -> None:
-        """Raise VenueError if the exchange has no candles of this length."""
+    def check(self, kind: str, timeframe: str) -> None:
+        """Raise VenueError unless such rows of the market can be fetched without losing some."""
         known = self._exchange.timeframes or {}
-        if not self._exchange.has["fetchOHLCV"] or timeframe not in known:
+        if kind == "bars" and not (self._exchange.has["fetchOHLCV"] and timeframe in known):
             offered = f"it has {', '.join(known)}" if known else "it offers none"
             raise VenueError(f"--timeframe {timeframe}: {self.name} has no such candles; {offered}")
-
-    def check_trades(self) -> None:
-        """Raise VenueError if trades cannot be paged without losing some."""
-        if self.name not in (*NUMBERED, *CURSORED):
+        if kind == "trades" and not self._history:
             raise VenueError(
                 f"--exchange {self.name}: its trades cannot be fetched completely; choose one of"
-                f" {', '.join((*NUMBERED, *CURSORED))}, or fetch candles with `quorum data download ohlcv`"
+                f" {', '.join(name for name in TRAITS if TRAITS[name].history)}, or fetch candles with"
+                " `quorum data download ohlcv`"
             )
-
-    def check_funding(self) -> None:
-        """Raise VenueError unless the market is a perpetual whose past rates can be fetched."""
-        if problem := why_no_rates(self._exchange, self.symbol):
+        if kind == "funding" and (problem := why_no_rates(self._exchange, self.symbol)):
             raise VenueError(problem)
 
     async def funding(self, since: int, until: int) -> list[tuple[int, float | None]]:
@@ -138,13 +128,13 @@ class Venue:
 
     async def first_trade(self) -> int | None:
         """Return the time of the exchange's oldest trade in ms, or None if it has none."""
-        start = {"fromId": 0} if self.name in NUMBERED else {"since": "0"}
+        start = {"fromId": 0} if self._history == "by_number" else {"since": "0"}
         answer = await self._request(self._exchange.fetch_trades, self.symbol, None, 1, start)
         return min((trade["timestamp"] for trade in answer), default=None)
 
     async def trades(self, since: int, until: int) -> AsyncIterator[list[Trade]]:
         """Yield the trades of [since, until), in ms, page by page. Some may occur twice."""
-        pages = self._by_number(since) if self.name in NUMBERED else self._by_cursor(since)
+        pages = self._by_number(since) if self._history == "by_number" else self._by_cursor(since)
         async for page in pages:
             yield [trade for trade in page if since <= trade["timestamp"] < until]
             if page[-1]["timestamp"] >= until:
@@ -170,9 +160,7 @@ class Venue:
         return sorted(page, key=lambda trade: int(trade["id"]))
 
     async def _by_cursor(self, since: int) -> AsyncIterator[list[Trade]]:
-        """Page by cursor, requesting the last moment of each page again, because its trades may continue on the next
-        page.
-        """
+        """Page by cursor. The last moment of each page is requested again, because its trades may continue."""
         cursor, seen = since * NS_PER_MS - 1, ""
         while True:
             page = await self._request(
@@ -181,10 +169,8 @@ class Venue:
             if not page or page[-1]["id"] == seen:
                 return
             yield page
-            seen, last = (
-                page[-1]["id"],
-                max(int(trade["info"][-1]) for trade in page) - 1,
-            )  # ccxt appends it to one trade
+            seen = page[-1]["id"]
+            last = max(int(trade["info"][-1]) for trade in page) - 1  # ccxt appends the cursor to one trade
             if last <= cursor and len(page) >= PAGE_ROWS:
                 raise VenueError(
                     f"{self.name}: more trades have the same time than fit in a response; they cannot be fetched"
@@ -194,19 +180,21 @@ class Venue:
     async def _request(self, call: Callable[..., Any], *arguments: Any) -> Any:  # noqa: ANN401 - ccxt's own types
         """Send a request, with retries where they may help. Raises VenueError."""
         for tried in range(1, TRIES + 1):
-            await self._wait()
             try:
-                return await call(*arguments)
+                async with self._calls:
+                    await self._wait()
+                    return await call(*arguments)
             except ccxt.BaseError as error:
                 passing = isinstance(error, ccxt.OperationFailed) or isinstance(error.__cause__, aiohttp.ClientError)
                 if not passing or tried == TRIES:
-                    raise self._failed(error, tried) from None
+                    message = printable(str(error).removeprefix(f"{self.name} "))
+                    times = f" after {tried} tries" if tried > 1 else ""
+                    raise VenueError(f"{self.name}: {type(error).__name__}{times}: {message}") from None
                 self._back_off(tried)
         raise AssertionError
 
     async def _wait(self) -> None:
-        while (wait_s := self._not_before - time.monotonic()) > 0:
-            self.waited_s += wait_s
+        while (wait_s := self._not_before - time.monotonic()) > 0:  # noqa: ASYNC110 - another failure may extend it
             await asyncio.sleep(wait_s)
 
     def _back_off(self, tried: int) -> None:
@@ -214,8 +202,3 @@ class Venue:
         draw = random.random()  # noqa: S311 - jitter, not cryptography
         wait_s = backoff_s(tried, FIRST_WAIT_S, LONGEST_WAIT_S, asked_s=asked_wait_s(self._exchange), draw=draw)
         self._not_before = max(self._not_before, time.monotonic() + wait_s)
-
-    def _failed(self, error: Exception, tried: int) -> VenueError:
-        message = printable(str(error).removeprefix(f"{self.name} "))
-        times = f" after {tried} tries" if tried > 1 else ""
-        return VenueError(f"{self.name}: {type(error).__name__}{times}: {message}")

@@ -8,39 +8,36 @@ show only as staleness.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from functools import partial
 from typing import Any
 
 import ccxt
 
-from quorum.connectors.feeds.market import Fields, quote_of, same_quote
-from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.feeds.market import Fields, converted, quote_of
+from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.feeds.trade_feed import Bars, TradeFeed
 from quorum.connectors.feeds.venue import (
     TRAITS,
     Traits,
     as_feed_error,
+    asked_wait_s,
     interval_ns_of,
     make_venue,
     next_update,
     rates_between,
     tap,
+    together,
     why_no_rates,
 )
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.errors import FeedError
-from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, TradeTicked
 
 FUNDING_POLL_S = 30.0
 """Half the default of `stale_s`, so that a feed of nothing but rates does not count as silent."""
-_EVENT_TYPES: dict[str, type[Event]] = {
-    "trades": TradeTicked,
-    "quotes": QuoteTicked,
-    "bars": BarClosed,
-    "funding": FundingSettled,
-}
+Job = Coroutine[Any, Any, None]
 
 
 class Exchange:
@@ -56,94 +53,58 @@ class Exchange:
         self._interval_ns = interval_ns_of(settings.interval)
         self._traits = TRAITS.get(settings.exchange, Traits())
         self._markets: dict[str, Any] | None = None
+        self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.tell]
         make_venue(settings)
-
-    @property
-    def streams(self) -> Sequence[Stream]:
-        """One stream per symbol and published event type."""
-        return [(_EVENT_TYPES[what], key) for key in self._keys.values() for what in self._settings.tell]
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish events until canceled. Raises FeedError if the connection or a request fails."""
         venue = make_venue(self._settings, self._markets)
         try:
-            await self._load(venue, sink)
-            keys = {symbol: key for symbol, key in self._keys.items() if symbol in venue.markets}
-            quotes = Quotes(keys, sink, self._traits)
-            tap(venue, sink, quotes.process)
-            async with asyncio.TaskGroup() as group:
-                for coroutine in self._coroutines(venue, keys, quotes, sink, since):
-                    group.create_task(coroutine)
-        except ExceptionGroup as failed:
-            if failed.subgroup(ccxt.BadSymbol):  # delisted: the next run leaves it out
+            await together(self._jobs(venue, await self._load(venue, sink), sink, since))
+        except Exception as error:  # noqa: BLE001 - ccxt raises arbitrary exceptions if it cannot parse a response
+            if isinstance(error, ccxt.BadSymbol):  # delisted: the next run leaves it out
                 self._markets = None
-            raise as_feed_error(venue, self._name, _first(failed)) from None
+            raise as_feed_error(self._name, error, asked_wait_s(venue)) from None
         finally:
             await venue.close()
 
-    async def _load(self, venue: Any, sink: Sink) -> None:  # noqa: ANN401
-        """Load the venue's symbols. Raises FeedError if it has none of the feed's, and reports any that it lacks."""
-        try:
-            await venue.load_markets()
-        except Exception as error:  # noqa: BLE001 - ccxt raises arbitrary exceptions if it cannot parse a response
-            raise as_feed_error(venue, self._name, error) from None
+    async def _load(self, venue: Any, sink: Sink) -> dict[str, str]:  # noqa: ANN401
+        """Return the key of each symbol that the venue has, and report the others. Raises FeedError if it has none."""
+        await venue.load_markets()
         self._markets = venue.markets
         sink.heartbeat()
         missing = [symbol for symbol in self._keys if symbol not in venue.markets]
         if len(missing) == len(self._keys):
-            raise FeedError(f"{self._name}: {self._settings.exchange} has no symbol {missing[0]}")
+            raise FeedError(f"{self._settings.exchange} has no symbol {missing[0]}")
         for symbol in missing:
             sink.refuse(f"{self._keys[symbol]}: {self._settings.exchange} has no symbol {symbol}")
+        return {symbol: key for symbol, key in self._keys.items() if symbol not in missing}
 
-    def _coroutines(
-        self,
-        venue: Any,  # noqa: ANN401
-        keys: dict[str, str],
-        quotes: Quotes,
-        sink: Sink,
-        since: Since,
-    ) -> list[Coroutine[Any, Any, None]]:
-        settings = self._settings
-        backfill_ns = int(settings.backfill_s * NS_PER_S)
-        polls = settings.transport == "rest"
-        coroutines: list[Coroutine[Any, Any, None]] = []
+    def _jobs(self, venue: Any, keys: dict[str, str], sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
+        settings, quotes = self._settings, Quotes(keys, sink, self._traits)
+        backfill_ns, polls = int(settings.backfill_s * NS_PER_S), settings.transport == "rest"
+        tap(venue, sink, quotes.process)
         for symbol, key in keys.items():
             if "trades" in settings.tell:
                 trade_feed = TradeFeed(venue, symbol, key, sink, self._traits)
                 trade_feed.resume(since.get((TradeTicked, key)), backfill_ns)
-                coroutines.append(
-                    self._poll_trades(trade_feed, sink) if polls else _watch_trades(venue, symbol, trade_feed)
-                )
+                yield self._poll(trade_feed.repair, sink) if polls else trade_feed.watch()
             if "bars" in settings.tell:
                 bars = Bars(venue, symbol, key, sink, settings.interval, self._interval_ns)
                 bars.resume(since.get((BarClosed, key)), backfill_ns)
-                coroutines.append(bars.watch() if venue.has.get("watchOHLCV") and not polls else bars.poll())
+                yield bars.watch() if venue.has.get("watchOHLCV") and not polls else bars.poll()
             if "funding" in settings.tell:
                 newest = since.get((FundingSettled, key))
                 after_ns = max(newest.occurred_at if newest else 0, sink.now() - backfill_ns)
-                coroutines.append(_poll_funding(venue, symbol, key, sink, after_ns, is_alone=len(settings.tell) == 1))
+                yield _poll_funding(venue, symbol, key, sink, after_ns, is_alone=len(settings.tell) == 1)
         if "quotes" in settings.tell:
-            coroutines += [self._poll_quotes(venue, quotes, sink)] if polls else quotes.watch(venue)
-        return coroutines
+            yield from [self._poll(partial(quotes.fetch, venue), sink)] if polls else quotes.watch(venue)
 
-    async def _poll_trades(self, trade_feed: TradeFeed, sink: Sink) -> None:
+    async def _poll(self, fetch: Callable[[], Awaitable[None]], sink: Sink) -> None:
         while True:
-            await trade_feed.repair()
+            await fetch()
             sink.heartbeat()
             await asyncio.sleep(self._settings.poll_s)
-
-    async def _poll_quotes(self, venue: Any, quotes: Quotes, sink: Sink) -> None:  # noqa: ANN401
-        while True:
-            await quotes.fetch(venue)
-            sink.heartbeat()
-            await asyncio.sleep(self._settings.poll_s)
-
-
-async def _watch_trades(venue: Any, symbol: str, trade_feed: TradeFeed) -> None:  # noqa: ANN401
-    if trade_feed.has_position:
-        await trade_feed.repair()
-    while True:
-        await trade_feed.process(await next_update(venue.watch_trades(symbol)))
 
 
 async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns: int, *, is_alone: bool) -> None:  # noqa: ANN401
@@ -172,7 +133,7 @@ class Quotes:
 
     def __init__(self, keys: dict[str, str], sink: Sink, traits: Traits) -> None:
         self._keys, self._sink, self._traits = keys, sink, traits
-        self._last: dict[str, QuoteTicked] = {}
+        self._last: dict[str, tuple[float, ...]] = {}
         self._unnumbered = 0
         """Last number assigned to a quote without its own: the current time, made unique."""
 
@@ -183,22 +144,16 @@ class Quotes:
             return
         now = self._sink.now()
         self._unnumbered = max(now, self._unnumbered + 1)
-        try:
-            event = quote_of(ticker, key, now, self._traits, self._unnumbered)
-        except (TypeError, ValueError) as error:
-            self._sink.refuse(f"{key}: a quote cannot be read: {error}", str(ticker.get("info")))
-            return
-        last = self._last.get(key)
-        if not self._traits.quote_number and same_quote(last, event):
-            self._sink.skip("unchanged")
-            return
-        self._last[key] = event
-        self._sink.put(event)
+        convert = partial(quote_of, ticker, key, now, self._traits, self._unnumbered)
+        if event := converted(self._sink, f"{key}: a quote", ticker.get("info"), convert):
+            last, self._last[key] = self._last.get(key), (event.bid, event.ask, event.bid_size, event.ask_size)
+            if self._traits.quote_number or last != self._last[key]:
+                self._sink.put(event)
+            else:
+                self._sink.skip("unchanged")
 
-    def watch(self, venue: Any) -> list[Coroutine[Any, Any, None]]:  # noqa: ANN401
-        """Subscribe through whichever channel the venue has; `tap` publishes the quotes. Raises FeedError if it has
-        none.
-        """
+    def watch(self, venue: Any) -> list[Job]:  # noqa: ANN401
+        """Subscribe through whichever channel the venue has, or raise FeedError. `tap` publishes the quotes."""
         symbols = list(self._keys)
         if venue.has.get("watchBidsAsks"):
             return [_watch_forever(venue.watch_bids_asks, symbols)]
@@ -234,10 +189,3 @@ class Quotes:
 async def _watch_forever(watch: Any, *args: Any) -> None:  # noqa: ANN401
     while True:
         await next_update(watch(*args))
-
-
-def _first(failed: BaseExceptionGroup[BaseException]) -> BaseException:
-    error: BaseException = failed
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error

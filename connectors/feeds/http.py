@@ -1,90 +1,153 @@
-"""Shared by the HTTP feeds: size limits, and errors without secrets."""
+"""The base of feeds that read texts over HTTP: size limits, waits after failures, and errors without secrets."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping
+import asyncio
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from typing import Any
+from http import HTTPStatus
+from typing import Any, ClassVar, Literal, TypeVar
 from urllib.parse import urlsplit
 
 import aiohttp
-import msgspec
+from msgspec import Struct
 
+from quorum.connectors.feeds.protocol import Since, Sink
+from quorum.connectors.feeds.texts import TextPublisher
+from quorum.connectors.importers.raw import try_decode
 from quorum.connectors.importers.report import printable
+from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.errors import FeedError
 
-_FAILURES = (aiohttp.ClientError, TimeoutError, OSError)
-"""Errors of a request that are usually temporary."""
-NO_JSON = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-_REQUEST = aiohttp.ClientTimeout(total=30.0, sock_connect=10.0)
 MAX_BODY_BYTES = 8_000_000
 REFUSED_S = 300.0
-"""Pause after a service has rejected our credentials, in seconds. Only a corrected key changes its answer."""
-_HIDDEN = "(hidden)"
-_NO_ADDRESS = "`url` is not a valid address; write https://HOST/PATH"
+"""Pause after a failure that only a corrected key or setting can end, in seconds."""
+Failure = Literal["network", "denied", "limited", "broken", "unfit", "refused"]
+"""`unfit`: the service does not take the request. `refused`: the feed does not take the response."""
+_TIMEOUT = aiohttp.ClientTimeout(total=30.0, sock_connect=10.0)
+T = TypeVar("T")
 
 
-class Service:
-    """An HTTP service. Builds the feed's errors and removes secrets from the service's own messages."""
+class Problem(Struct, frozen=True):
+    """An error in a service's JSON. X uses the first three fields, and NewsAPI the others."""
 
-    def __init__(self, feed: str, url: str, secret: str = "") -> None:
-        """`url` may contain secrets in its query or before its host; neither is shown."""
+    title: str = ""
+    detail: str = ""
+    value: str = ""
+    code: str | int = ""
+    message: str = ""
+
+    @property
+    def summary(self) -> str:
+        """The error in one line."""
+        return ": ".join(filter(None, (self.title or str(self.code), self.detail or self.value or self.message)))
+
+
+class HttpFeed:
+    """A feed of one service. A subclass implements `poll`, and changes the tables where the service differs."""
+
+    SERVICE: ClassVar[str] = "the server"
+    FAILURES: ClassVar[Mapping[int | str, Failure]] = {401: "denied", 403: "denied", 429: "limited"}
+    """Kind of failure by the service's error code or by status. Other statuses mean `unfit`, or from 500 `broken`."""
+    WAITS_S: ClassVar[Mapping[Failure, float]] = {"network": 0.0, "limited": 30.0, "broken": 30.0}
+    """Wait if the response asks for none. After other failures it is at least `REFUSED_S`."""
+    ADVICE: ClassVar[Mapping[int, str]] = {}
+    """What to do about a status."""
+
+    def __init__(
+        self,
+        name: str,
+        url: str,
+        publisher: TextPublisher,
+        *,
+        secret: str,
+        headers: Mapping[str, str],
+        if_denied: str,
+        poll_s: float = 0.0,
+    ) -> None:
+        """`url` may contain secrets in its query or before its host; neither is shown. Raises FeedError."""
         try:
             parts = urlsplit(url)
-            port = f":{parts.port}" if parts.port else ""
+            place = parts.hostname and f"{parts.hostname}{f':{parts.port}' if parts.port else ''}{parts.path}"
         except ValueError:
-            raise FeedError(f"feed {feed}: {_NO_ADDRESS}") from None
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise FeedError(f"feed {feed}: {_NO_ADDRESS}")
-        self._prefix = f"feed {feed}: {parts.scheme}://{parts.hostname}{port}{parts.path}"
+            place = ""
+        if not place or parts.scheme not in ("http", "https"):
+            raise FeedError(f"feed {name}: `url` is not a valid address; write https://HOST/PATH")
+        self.name, self.streams, self._publisher, self._url = name, publisher.streams, publisher, url
+        self._prefix = f"feed {name}: {parts.scheme}://{place}"
         self._secrets = [each for each in (secret, parts.query, parts.username, parts.password) if each]
+        self._headers, self._if_denied, self._poll_s = headers, if_denied, poll_s
 
-    def error(self, reason: str, retry_after_s: float = 0.0) -> FeedError:
-        """Return a FeedError with this reason and the service's address."""
-        return FeedError(f"{self._prefix}: {self.redact(reason)}", retry_after_s)
+    async def run(self, sink: Sink, since: Since) -> None:
+        """Poll until canceled. Raises FeedError."""
+        try:
+            async with aiohttp.ClientSession(headers=self._headers, timeout=_TIMEOUT) as self._session:
+                while True:
+                    await self.poll(sink, since)
+                    sink.heartbeat()
+                    await asyncio.sleep(self._poll_s)
+        except (aiohttp.ClientError, OSError) as error:  # its own message may contain an address with secrets
+            reason = "timed out" if isinstance(error, TimeoutError) else getattr(error, "strerror", None)
+            raise self.error(f"the connection failed: {reason or type(error).__name__}", "network") from None
+
+    async def poll(self, sink: Sink, since: Since) -> None:
+        """Publish the new texts, oldest first."""
+        raise NotImplementedError
 
     @asynccontextmanager
-    async def session(
-        self, headers: Mapping[str, str], retry_after_s: Callable[[], float] = lambda: 0.0
-    ) -> AsyncIterator[aiohttp.ClientSession]:
-        """Yield a session whose requests send `headers`. Raises FeedError if a connection fails.
+    async def request(self, sink: Sink, path: str = "", **options: Any) -> AsyncIterator[aiohttp.ClientResponse]:  # noqa: ANN401 - those of aiohttp
+        """Yield a successful response to a GET, or to a POST of `json`. Redirects are not followed by default."""
+        method = "POST" if "json" in options else "GET"
+        async with self._session.request(method, self._url + path, **{"allow_redirects": False, **options}) as response:
+            if response.status not in (HTTPStatus.OK, HTTPStatus.CREATED, HTTPStatus.NOT_MODIFIED):
+                raise self._refusal(sink, response, await read_body(response))
+            yield response
 
-        `retry_after_s` is called only then, and returns how long to wait before the next attempt.
-        """
-        try:
-            async with aiohttp.ClientSession(headers=headers, timeout=_REQUEST) as session:
-                yield session
-        except _FAILURES as failure:
-            raise self.error(f"the connection failed: {_reason(failure)}", retry_after_s()) from None
+    async def json(self, sink: Sink, shape: type[T], path: str = "", **options: Any) -> T:  # noqa: ANN401 - as above
+        """Return the decoded body of a `request`."""
+        async with self.request(sink, path, **options) as response:
+            body = await read_body(response)
+            value: T | None = try_decode(body or b"", shape)
+            if value is None:
+                raise self._refusal(sink, response, body)
+            return value
 
-    def redact(self, text: str) -> str:
+    def error(self, reason: str, failure: Failure = "refused", asked_s: float = 0.0) -> FeedError:
+        """Return a FeedError with the service's address and the wait that fits this kind of failure."""
+        usual_s = self.wait_s(failure)
+        wait_s = (asked_s or usual_s) if failure in self.WAITS_S else max(asked_s, usual_s)
+        return FeedError(f"{self._prefix}: {self.redact(reason)}", wait_s)
+
+    def wait_s(self, failure: Failure) -> float:
+        """Return how long to wait after a failure."""
+        return self.WAITS_S.get(failure, REFUSED_S)
+
+    def redact(self, text: str | bytes) -> str:
         """Return the service's text in printable form and without secrets."""
+        text = text if isinstance(text, str) else text.decode("utf-8", "replace")
         for secret in self._secrets:
-            text = text.replace(secret, _HIDDEN)
+            text = text.replace(secret, "(hidden)")
         return printable(text)
 
-
-def _reason(failure: BaseException) -> str:
-    """Return what failed. The exception's own message is not shown, because it may contain an address with secrets."""
-    if isinstance(failure, TimeoutError):
-        return "timed out"
-    return str(getattr(failure, "strerror", None) or type(failure).__name__)
+    def _refusal(self, sink: Sink, response: aiohttp.ClientResponse, body: bytes | None) -> FeedError:
+        status, problem = response.status, try_decode(body or b"", Problem) or Problem()
+        failure = self.FAILURES.get(str(problem.code)) or self.FAILURES.get(status)
+        asked_s = retry_delay_s(response.headers, sink.now(), or_reset=failure == "limited")
+        said = f"{status} {problem.summary}".strip()
+        if failure == "denied":
+            return self.error(f"{self.SERVICE} denied access ({said}); {self._if_denied}", failure, asked_s)
+        if failure is None and status < HTTPStatus.MULTIPLE_CHOICES:
+            return self.error(f"{self.SERVICE} returned an unexpected response", "broken")
+        failure = failure or ("broken" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "unfit")
+        advice = f"; {self.ADVICE[status]}" if status in self.ADVICE else ""
+        return self.error(f"{self.SERVICE} returned HTTP {said}{advice}", failure, asked_s)
 
 
 async def read_body(response: aiohttp.ClientResponse, limit: int = MAX_BODY_BYTES) -> bytes | None:
     """Read a response's whole body, decompressed. Returns None if it is longer than `limit`."""
-    parts, size = [], 0
+    body = bytearray()
     async for part in response.content.iter_chunked(1 << 16):
-        parts.append(part)
-        size += len(part)
-        if size > limit:
+        body += part
+        if len(body) > limit:
             return None
-    return b"".join(parts)
-
-
-def try_decode(decode: Callable[[bytes], Any], data: bytes) -> Any:  # noqa: ANN401 - return type of the decoder
-    """Decode JSON. Returns None if the data is not valid JSON or has an unexpected shape."""
-    try:
-        return decode(data)
-    except NO_JSON:
-        return None
+    return bytes(body)

@@ -6,19 +6,19 @@ Trades are not published: IB gives them no ids, so after a repair a duplicate wo
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Sequence
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
 from quorum.connectors.extras import not_installed
-from quorum.connectors.feeds.exchange import Quotes
-from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.feeds.exchange import Job, Quotes
+from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import IbFeed
 from quorum.connectors.feeds.trade_feed import Bars
-from quorum.connectors.feeds.venue import Traits, interval_ns_of
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
+from quorum.connectors.feeds.venue import Traits, as_feed_error, interval_ns_of, together
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError
-from quorum.schemas.events.market import BarClosed, QuoteTicked
+from quorum.schemas.events.market import BarClosed
 
 BAR_SIZES = {"1m": "1 min", "5m": "5 mins", "15m": "15 mins", "30m": "30 mins", "1h": "1 hour"}
 DATA_FARM_CODES = range(2100, 2170)
@@ -44,12 +44,7 @@ class InteractiveBrokers:
         self._api: Any = ib_async
         self._name, self._settings = name, settings
         self._interval_ns = interval_ns_of(settings.interval)
-
-    @property
-    def streams(self) -> Sequence[Stream]:
-        """One stream per contract and published event type."""
-        event_types: dict[str, type[Event]] = {"bars": BarClosed, "quotes": QuoteTicked}
-        return [(event_types[what], key) for key in self._settings.contracts for what in self._settings.tell]
+        self.streams = [(EVENT_TYPES[what], key) for key in settings.contracts for what in settings.tell]
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish events until canceled. Raises FeedError if the connection is lost."""
@@ -58,15 +53,9 @@ class InteractiveBrokers:
         ib.disconnectedEvent += disconnected.set
         ib.errorEvent += lambda _request, code, text, _contract: self._report_error(sink, code, text)
         try:
-            contracts = await self._connect(ib)
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._fail_on_disconnect(disconnected))
-                for coroutine in self._coroutines(ib, contracts, sink, since):
-                    group.create_task(coroutine)
-        except ExceptionGroup as failed:
-            error = failed.exceptions[0]
-            what = "" if isinstance(error, FeedError) else f"{type(error).__name__}: "
-            raise FeedError(f"{self._name}: {what}{error}") from None
+            await together(self._jobs(ib, await self._connect(ib), disconnected, sink, since))
+        except Exception as error:  # noqa: BLE001 - ib_async does not document what it raises
+            raise as_feed_error(self._name, error) from None
         finally:
             ib.disconnect()
 
@@ -79,10 +68,10 @@ class InteractiveBrokers:
             contracts = {key: self._api.Contract(**each.arguments) for key, each in settings.contracts.items()}
             known = await ib.qualifyContractsAsync(*contracts.values())
         except (OSError, TimeoutError) as error:
-            raise FeedError(f"{self._name}: cannot connect to TWS or IB Gateway at {where}: {error}") from None
+            raise FeedError(f"cannot connect to TWS or IB Gateway at {where}: {error}") from None
         for key, contract in zip(contracts, known, strict=True):
             if contract is None:
-                raise FeedError(f"{self._name}: IB finds no contract, or several, for {key}; check `contracts`")
+                raise FeedError(f"IB finds no contract, or several, for {key}; check `contracts`")
         return contracts
 
     async def _fail_on_disconnect(self, disconnected: asyncio.Event) -> None:
@@ -93,23 +82,17 @@ class InteractiveBrokers:
         if code not in DATA_FARM_CODES:
             sink.refuse(f"{self._name}: IB reports error {code}", text)
 
-    def _coroutines(
-        self,
-        ib: Any,  # noqa: ANN401
-        contracts: dict[str, Any],
-        sink: Sink,
-        since: Since,
-    ) -> list[Coroutine[Any, Any, None]]:
-        settings, coroutines = self._settings, []
+    def _jobs(self, ib: Any, contracts: dict[str, Any], lost: asyncio.Event, sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
+        settings = self._settings
+        yield self._fail_on_disconnect(lost)
         for key, contract in contracts.items():
             if "bars" in settings.tell:
                 history = History(ib, contract, self._interval_ns, BAR_SIZES[settings.interval], sink)
                 bars = Bars(history, key, key, sink, settings.interval, self._interval_ns)
                 bars.resume(since.get((BarClosed, key)), int(settings.backfill_s * NS_PER_S))
-                coroutines.append(bars.watch())
+                yield bars.watch()
             if "quotes" in settings.tell:
-                coroutines.append(_watch_quotes(ib, contract, key, sink))
-        return coroutines
+                yield _watch_quotes(ib, contract, key, sink)
 
 
 class History:
@@ -161,8 +144,7 @@ class History:
 
 
 def _candle(bar: Any) -> list[Any]:  # noqa: ANN401
-    opened_ms = _ms(bar.date)
-    return [opened_ms, bar.open, bar.high, bar.low, bar.close, max(0.0, float(bar.volume))]
+    return [_ms(bar.date), bar.open, bar.high, bar.low, bar.close, max(0.0, float(bar.volume))]
 
 
 def _ms(at: datetime) -> int:
@@ -176,17 +158,9 @@ async def _watch_quotes(ib: Any, contract: Any, key: str, sink: Sink) -> None:  
         for tick in ticker.tickByTicks:
             if tick.bidPrice <= 0 or tick.askPrice <= 0:
                 sink.skip("no price on one side")
-                continue
-            quotes.process(
-                {
-                    "symbol": key,
-                    "timestamp": _ms(tick.time),
-                    "bid": tick.bidPrice,
-                    "ask": tick.askPrice,
-                    "bidVolume": tick.bidSize,
-                    "askVolume": tick.askSize,
-                }
-            )
+            else:
+                top = {"bid": tick.bidPrice, "ask": tick.askPrice, "bidVolume": tick.bidSize, "askVolume": tick.askSize}
+                quotes.process(top | {"symbol": key, "timestamp": _ms(tick.time)})
 
     ticker = ib.reqTickByTickData(contract, "BidAsk")
     ticker.updateEvent += on_update

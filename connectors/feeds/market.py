@@ -1,17 +1,19 @@
-"""Converts ccxt's trades, quotes and bars to events. Raises ValueError with the reason if one cannot be converted."""
+"""Converts ccxt's trades, quotes and bars to events, and reports those that cannot be converted."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
-from typing import Any, Literal
+from typing import Any
 
+from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.venue import Traits
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, market_id
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, E, market_id
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.fields import INT64_MAX
 
 Fields = dict[str, Any]
+_OHLC = ("open", "high", "low", "close")
 
 
 def number_of(id_: object) -> int:
@@ -24,21 +26,20 @@ def number_of(id_: object) -> int:
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "big") >> 1
 
 
+def converted(sink: Sink, what: str, original: object, convert: Callable[[], E]) -> E | None:
+    """Return the event that `convert` builds. If it fails, report the venue's `original` message and return None."""
+    try:
+        return convert()
+    except (TypeError, ValueError) as error:
+        sink.refuse(f"{what} cannot be read: {error}", str(original))
+        return None
+
+
 def trade_of(trade: Fields, key: str, now: int) -> TradeTicked:
     """Return the event of a ccxt trade received at `now`."""
-    number = number_of(trade.get("id"))
-    occurred_at = _ns(trade.get("timestamp"))
-    raw_side = trade.get("side")
-    side: Literal["buy", "sell", "unknown"] = raw_side if raw_side in ("buy", "sell") else "unknown"
-    return TradeTicked(
-        id=market_id(key, "trade", number),
-        key=key,
-        occurred_at=occurred_at,
-        observed_at=max(now, occurred_at),
-        price=_float(trade, "price"),
-        size=_float(trade, "amount"),
-        side=side,
-    )
+    envelope = _envelope(key, "trade", number_of(trade.get("id")), _ns(trade.get("timestamp")), now)
+    side = trade["side"] if trade.get("side") in ("buy", "sell") else "unknown"
+    return TradeTicked(**envelope, price=_float(trade, "price"), size=_float(trade, "amount"), side=side)
 
 
 def quote_of(ticker: Fields, key: str, now: int, traits: Traits, unnumbered: int) -> QuoteTicked:
@@ -48,59 +49,31 @@ def quote_of(ticker: Fields, key: str, now: int, traits: Traits, unnumbered: int
     """
     info = ticker.get("info") or {}
     time_ms = info.get(traits.quote_ms) or ticker.get("timestamp")
-    occurred_at = int(time_ms) * NS_PER_MS if time_ms else now
-    number = info.get(traits.quote_number) or ticker.get("nonce")
-    return QuoteTicked(
-        id=market_id(key, "quote", number_of(number) if number else unnumbered),
-        key=key,
-        occurred_at=occurred_at,
-        observed_at=max(now, occurred_at),
-        bid=_float(ticker, "bid"),
-        ask=_float(ticker, "ask"),
-        bid_size=_float(ticker, "bidVolume", 0.0),
-        ask_size=_float(ticker, "askVolume", 0.0),
-    )
+    number = number_of(info.get(traits.quote_number) or ticker.get("nonce") or unnumbered)
+    envelope = _envelope(key, "quote", number, int(time_ms) * NS_PER_MS if time_ms else now, now)
+    sizes = {f"{side}_size": float(ticker.get(f"{side}Volume") or 0) for side in ("bid", "ask")}
+    return QuoteTicked(**envelope, bid=_float(ticker, "bid"), ask=_float(ticker, "ask"), **sizes)
 
 
 def bar_of(candle: Sequence[Any], key: str, interval_ns: int, now: int) -> BarClosed:
     """Return the event of a ccxt candle: opening time in ms, open, high, low, close, volume."""
-    opened_at = _ns(candle[0])
-    named = dict(zip(("open", "high", "low", "close", "volume"), candle[1:], strict=False))
-    closed_at = opened_at + interval_ns
-    return BarClosed(
-        id=market_id(key, f"bar{interval_ns // NS_PER_S}", opened_at),
-        key=key,
-        occurred_at=closed_at,
-        observed_at=max(now, closed_at),
-        interval_ns=interval_ns,
-        open=_float(named, "open"),
-        high=_float(named, "high"),
-        low=_float(named, "low"),
-        close=_float(named, "close"),
-        volume=_float(named, "volume", 0.0),
-    )
+    opened_at, named = _ns(candle[0]), dict(zip((*_OHLC, "volume"), candle[1:], strict=False))
+    envelope = _envelope(key, f"bar{interval_ns // NS_PER_S}", opened_at, opened_at + interval_ns, now)
+    prices = {name: _float(named, name) for name in _OHLC}
+    return BarClosed(**envelope, interval_ns=interval_ns, **prices, volume=float(named.get("volume") or 0))
 
 
-def same_quote(one: QuoteTicked | None, other: QuoteTicked) -> bool:
-    """Return whether both quotes have the same prices and sizes."""
-    return one is not None and (one.bid, one.ask, one.bid_size, one.ask_size) == (
-        other.bid,
-        other.ask,
-        other.bid_size,
-        other.ask_size,
-    )
+def _envelope(key: str, kind: str, number: int, at: int, now: int) -> Fields:
+    return {"id": market_id(key, kind, number), "key": key, "occurred_at": at, "observed_at": max(now, at)}
 
 
 def _ns(ms: object) -> int:
     if not isinstance(ms, int | float):
-        raise ValueError("no time")  # noqa: TRY004 - one kind of error for everything that cannot become an event
+        raise TypeError("no time")
     return int(ms) * NS_PER_MS
 
 
-def _float(fields: Fields, name: str, default: float | None = None) -> float:
-    value = fields.get(name)
-    if value is None:
-        value = default
-    if value is None:
+def _float(fields: Fields, name: str) -> float:
+    if fields.get(name) is None:
         raise ValueError(f"no {name}")
-    return float(value)
+    return float(fields[name])

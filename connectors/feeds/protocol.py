@@ -8,10 +8,21 @@ duplicates recognizable.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from quorum.schemas.base import Event
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
+EVENT_TYPES: dict[str, Any] = {
+    "trades": TradeTicked,
+    "quotes": QuoteTicked,
+    "bars": BarClosed,
+    "funding": FundingSettled,
+    "news": NewsPublished,
+    "tweets": TweetPosted,
+}
+"""The events that may come from outside, by their names in a feed's `tell`."""
 Stream = tuple[type[Event], str]
 """An event type and key that a feed publishes, such as (TradeTicked, "BTC/USDT@binance")."""
 
@@ -33,26 +44,21 @@ class Sink(Protocol):
 
     def now(self) -> int:
         """Return the host's time in ns. Feeds must use it for `observed_at`, and no other clock."""
-        ...
 
     def put(self, event: Event) -> None:
         """Publish an event unless its id was published recently. Events of a stream keep the order of these calls."""
-        ...
 
     def heartbeat(self) -> None:
         """Report that the source is alive although it sent no event, for example after a keep-alive."""
-        ...
 
     def skip(self, why: str) -> None:
         """Count something that is deliberately not published. `why` is a fixed phrase of the feed, such as `no key`."""
-        ...
 
     def refuse(self, reason: str, message: str = "") -> None:
         """Report unreadable input. It is counted and logged with the start of `message`, and is never fatal.
 
         `reason` is the feed's own sentence; `message` is what the source sent.
         """
-        ...
 
 
 class Feed(Protocol):
@@ -61,7 +67,6 @@ class Feed(Protocol):
     @property
     def streams(self) -> Sequence[Stream]:
         """All streams known from the settings. The host keeps `since` and the staleness for these."""
-        ...
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish everything the source sends from `since` on, until canceled.
@@ -69,4 +74,3 @@ class Feed(Protocol):
         Raises FeedError if the source fails temporarily. The host then waits, at least as long as the error says, and
         calls again with an updated `since`. On cancellation, the feed must close its connections.
         """
-        ...

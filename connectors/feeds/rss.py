@@ -10,21 +10,20 @@ import asyncio
 import io
 from calendar import timegm
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from http import HTTPStatus
+from typing import Any, ClassVar
 from urllib.parse import urlsplit
 from xml.parsers import expat
 
-import aiohttp
 import feedparser
 from feedparser.encodings import convert_to_utf8
 
 from quorum.connectors.archive.tidy import address_id, content_id, text_hash
-from quorum.connectors.feeds.http import REFUSED_S, Service, read_body
-from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.feeds.http import HttpFeed, read_body
+from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.settings import RssFeed
-from quorum.connectors.feeds.texts import RecentIds, TextPublisher, news, plain_text
+from quorum.connectors.feeds.texts import RecentIds, TextPublisher, plain_text, text_event
 from quorum.connectors.keys import key_for
-from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
 
@@ -33,90 +32,54 @@ _MAX_LOOSE_BYTES = 250_000
 """Maximum size of a feed that is not well-formed. Crafted input can keep feedparser's lenient parser busy for long."""
 _MAX_ENTRIES = 1_000
 _DECLARATION = b"<!ENTITY"
-_BROKEN_S = 30.0
-_OK, _UNCHANGED, _UNAUTHORISED, _FORBIDDEN, _GONE, _LIMITED, _BROKEN = 200, 304, 401, 403, 410, 429, 500
+_CONDITIONS = {"ETag": "If-None-Match", "Last-Modified": "If-Modified-Since"}
+"""Headers of a response, and those in which the next request repeats them."""
+_ACCEPT = "application/atom+xml, application/rss+xml, application/xml;q=0.9, */*;q=0.5"
 
 
-class Rss:
+class Rss(HttpFeed):
     """Publishes the entries of one feed that match the feed's keys."""
 
+    ADVICE: ClassVar[Mapping[int, str]] = {404: "check `url`", 410: "the feed was removed for good"}
+
     def __init__(self, name: str, settings: RssFeed) -> None:
-        """Raises FeedError if the url is malformed, and SecretError if the header's secret is missing or not bound to
-        that host.
-        """
+        """Raises FeedError if the url is malformed, and SecretError if the secret is missing or not bound to it."""
         secret = key_for(settings.url, settings.authorization_env) if settings.authorization_env else ""
-        self.name = name
-        self._settings = settings
-        self._service = Service(name, settings.url, secret)
+        headers = {"Accept": _ACCEPT} | ({"Authorization": secret} if secret else {})
+        advice = "check the variable named by authorization_env" if secret else "set authorization_env"
+        publisher = TextPublisher(NewsPublished, settings.keys)
+        super().__init__(
+            name, settings.url, publisher, secret=secret, headers=headers, if_denied=advice, poll_s=settings.poll_s
+        )
         parts = urlsplit(settings.url)
         self._host, self._place = parts.hostname or "", f"{parts.hostname}{parts.path}"
-        self._headers = {"Authorization": secret} if secret else {}
-        self._headers |= {"Accept": "application/atom+xml, application/rss+xml, application/xml;q=0.9, */*;q=0.5"}
-        self._publisher = TextPublisher(NewsPublished, settings.keys)
-        self._published = RecentIds()
+        self._settings, self._published = settings, RecentIds()
         self._conditions: dict[str, str] = {}
 
-    @property
-    def streams(self) -> Sequence[Stream]:
-        """Entries under each key."""
-        return self._publisher.streams
-
-    async def run(self, sink: Sink, since: Since) -> None:
-        """Poll forever. Each poll publishes the new entries, oldest first."""
-        async with self._service.session(self._headers) as session:
-            while True:
-                await self._poll(session, sink)
-                await asyncio.sleep(self._settings.poll_s)
-
-    async def _poll(self, session: aiohttp.ClientSession, sink: Sink) -> None:
-        async with session.get(self._settings.url, headers=self._conditions, max_redirects=5) as response:
-            if response.status != _UNCHANGED:
-                self._require(response, sink)
-                data = await read_body(response, _MAX_BYTES)
-                if data is None:
-                    raise self._service.error(f"the feed is longer than {_MAX_BYTES:,} bytes", REFUSED_S)
-                kind = response.headers.get("Content-Type", "")
-                entries, source = await self._entries(data, kind, sink)
-                self._publish(sink, entries, source)
-                marks = (("ETag", "If-None-Match"), ("Last-Modified", "If-Modified-Since"))
-                self._conditions = {
-                    request_header: response.headers[response_header]
-                    for response_header, request_header in marks
-                    if response_header in response.headers
-                }
-        sink.heartbeat()
-
-    def _require(self, response: aiohttp.ClientResponse, sink: Sink) -> None:
-        """Raise FeedError unless the response contains a feed."""
-        status, delay_s = response.status, retry_delay_s(response.headers, sink.now(), or_reset=True)
-        if status == _OK:
-            return
-        if status in (_UNAUTHORISED, _FORBIDDEN):
-            hint = (
-                "check the variable named by authorization_env"
-                if self._settings.authorization_env
-                else "set authorization_env"
-            )
-            raise self._service.error(f"access denied (HTTP {status}); {hint}", max(delay_s, REFUSED_S))
-        if status == _LIMITED or status >= _BROKEN:
-            raise self._service.error(f"the server returned HTTP {status}", delay_s or _BROKEN_S)
-        why = "the feed was removed for good" if status == _GONE else "check `url`"
-        raise self._service.error(f"the server returned HTTP {status}; {why}", max(delay_s, REFUSED_S))
+    async def poll(self, sink: Sink, since: Since) -> None:
+        async with self.request(sink, headers=self._conditions, allow_redirects=True, max_redirects=5) as response:
+            if response.status == HTTPStatus.NOT_MODIFIED:
+                return
+            data, headers = await read_body(response, _MAX_BYTES), response.headers
+        if data is None:
+            raise self.error(f"the feed is longer than {_MAX_BYTES:,} bytes")
+        self._publish(sink, *await self._entries(data, headers.get("Content-Type", ""), sink))
+        self._conditions = {ours: headers[theirs] for theirs, ours in _CONDITIONS.items() if theirs in headers}
 
     async def _entries(self, data: bytes, content_type: str, sink: Sink) -> tuple[list[Any], str]:
         """Parse a feed. One that is not well-formed is reported and parsed as far as possible."""
         is_well_formed, has_entities = await self._in_thread(check_xml, data, content_type)
         if has_entities:
-            raise self._service.error("the feed declares XML entities, which are not accepted", REFUSED_S)
+            raise self.error("the feed declares XML entities, which are not accepted")
         if len(data) > _MAX_LOOSE_BYTES and not is_well_formed:
             allowed = f"{_MAX_LOOSE_BYTES // 1_000} kB allowed for malformed feeds"
-            raise self._service.error(f"malformed, and larger than the {allowed}", REFUSED_S)
+            raise self.error(f"malformed, and larger than the {allowed}")
         parsed = await self._in_thread(parse, data, content_type)
         if not parsed.get("version") and not parsed.entries:
-            raise self._service.error("the address returned neither RSS nor Atom; check `url`", REFUSED_S)
+            raise self.error("the address returned neither RSS nor Atom; check `url`")
         if parsed.bozo:
             why = str(parsed.get("bozo_exception", ""))
-            sink.refuse("the feed is malformed; entries may be missing", self._service.redact(why))
+            sink.refuse("the feed is malformed; entries may be missing", self.redact(why))
         source = self._settings.source or plain_text(parsed.feed.get("title", "")) or self._host
         return parsed.entries[:_MAX_ENTRIES], source
 
@@ -125,7 +88,7 @@ class Rss:
         try:
             return await asyncio.to_thread(read, data, content_type)
         except Exception as error:  # noqa: BLE001 - feedparser does not document what it raises
-            raise self._service.error(f"the feed cannot be read ({type(error).__name__})", REFUSED_S) from None
+            raise self.error(f"the feed cannot be read ({type(error).__name__})") from None
 
     def _publish(self, sink: Sink, entries: Sequence[Any], source: str) -> None:
         found = []
@@ -138,7 +101,9 @@ class Rss:
         now = sink.now()
         for published_at, id_, title, url, entry in sorted(found, key=lambda each: each[0] or now):
             text = plain_text(_string(entry, "summary") or _content(entry))
-            event = news(sink, id=id_, source=source, published_at=published_at, title=title, text=text, url=url)
+            event = text_event(
+                NewsPublished, sink, published_at, id=id_, source=source, title=title, text=text, url=url
+            )
             self._publisher.publish(sink, event)
             self._published.add(id_)
 

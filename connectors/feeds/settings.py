@@ -9,11 +9,13 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta, Struct
 
+from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
@@ -207,6 +209,16 @@ class IbFeed(FeedSettings, frozen=True, kw_only=True, tag="ib"):
 
 
 Kind = ExchangeFeed | IbFeed | XFeed | NewsApiFeed | RssFeed | FilesFeed | WebhookFeed
+_FEEDS = {
+    ExchangeFeed: "exchange:Exchange",
+    IbFeed: "ib:InteractiveBrokers",
+    XFeed: "x:X",
+    NewsApiFeed: "newsapi:NewsApi",
+    RssFeed: "rss:Rss",
+    FilesFeed: "files:Files",
+    WebhookFeed: "webhook:Webhook",
+}
+"""Module and class of each kind. They are imported when used, because ccxt, aiohttp and pyarrow are slow to load."""
 
 
 class _File(Struct, frozen=True, forbid_unknown_fields=True):
@@ -215,25 +227,22 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
 
 def load_feeds(path: Path) -> dict[str, Kind]:
     """Read a feeds.yaml. Raises FeedError with file, feed, setting and reason in one sentence."""
+    where, feeds = str(path), {}
     try:
-        data = read_yaml(path)
+        for name, value in msgspec.convert(read_yaml(path), _File).feeds.items():
+            where = f"{path}: feed {name}"
+            feeds[name] = msgspec.convert(value, Kind)
     except OSError as error:
         raise FeedError(f"{path}: cannot be read: {error.strerror or error}") from None
-    except UnfitFileError as error:
-        raise FeedError(f"{path}: {error}") from None
-    try:
-        feeds = msgspec.convert(data, _File).feeds
-    except msgspec.ValidationError as error:
-        raise FeedError(f"{path}: {error}") from None
-    return {name: _parse_feed(path, name, each) for name, each in feeds.items()}
+    except (UnfitFileError, msgspec.ValidationError) as error:
+        raise FeedError(f"{where}: {error}") from None
+    return feeds
 
 
-def _parse_feed(path: Path, name: str, value: object) -> Kind:
-    try:
-        settings: Kind = msgspec.convert(value, Kind)
-    except msgspec.ValidationError as error:
-        raise FeedError(f"{path}: feed {name}: {error}") from None
-    return settings
+def open_feed(name: str, settings: Kind) -> Feed:
+    """Return the feed `name`, not yet connected. Raises FeedError if its settings cannot be used."""
+    feed: Feed = resolve_name(f"{__package__}.{_FEEDS[type(settings)]}")(name, settings)
+    return feed
 
 
 def secrets_of(settings: Kind, environment: Mapping[str, str] = os.environ) -> list[str]:

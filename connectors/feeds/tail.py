@@ -13,14 +13,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
-from quorum.connectors.feeds.http import NO_JSON
+from quorum.connectors.importers.raw import SEPARATORS, try_decode
 
 MAX_LINE_BYTES = 1_000_000
 """Maximum length of a line, and size of one read."""
 _PRECEDING_BYTES = 64
-_SEPARATORS = ",;\t|"
 
 
 class Tail:
@@ -33,7 +30,8 @@ class Tail:
         self._reset()
 
     def _reset(self) -> None:
-        self._offset, self._preceding, self._is_overlong = 0, b"", False
+        self.offset, self._preceding, self._is_overlong = 0, b"", False
+        """`offset` is the number of bytes read."""
         self.line = 0
         self.header: list[str] = []
         self.separator = ","
@@ -47,14 +45,9 @@ class Tail:
         """Current size of the file in bytes."""
         return os.fstat(self._file.fileno()).st_size
 
-    @property
-    def offset(self) -> int:
-        """Number of bytes read."""
-        return self._offset
-
     def is_rewritten(self) -> bool:
         """Return whether the file was truncated or rewritten before the position. If so, restart at its beginning."""
-        start = self._offset - len(self._preceding)
+        start = self.offset - len(self._preceding)
         if os.pread(self._file.fileno(), len(self._preceding), start) == self._preceding:
             return False
         self._reset()
@@ -78,7 +71,8 @@ class Tail:
                 if len(block) < MAX_LINE_BYTES:
                     return
                 self._is_overlong, start = True, len(block)
-            self._advance(block[:start])
+            self.offset += start
+            self._preceding = (self._preceding + block[:start])[-_PRECEDING_BYTES:]
             yield found
 
     def _read_ahead(self) -> bytes:
@@ -87,7 +81,7 @@ class Tail:
         Both are read at once, so that no write can come between.
         """
         before = len(self._preceding)
-        data = os.pread(self._file.fileno(), before + MAX_LINE_BYTES, self._offset - before)
+        data = os.pread(self._file.fileno(), before + MAX_LINE_BYTES, self.offset - before)
         return data[before:] if data.startswith(self._preceding) else b""
 
     def _end(self, block: bytes, start: int) -> int:
@@ -102,10 +96,6 @@ class Tail:
         is_stray = end < 0 <= first and start == 0 and len(block) == MAX_LINE_BYTES
         return first if is_stray else end
 
-    def _advance(self, data: bytes) -> None:
-        self._offset += len(data)
-        self._preceding = (self._preceding + data)[-_PRECEDING_BYTES:]
-
 
 def record_of(tail: Tail, text: bytes) -> dict[str, Any] | None:
     """Parse one line as a row; returns None for a CSV header. Raises ValueError if it is not a row.
@@ -114,18 +104,15 @@ def record_of(tail: Tail, text: bytes) -> dict[str, Any] | None:
     """
     if tail.is_csv:
         return _row(tail, text.decode("utf-8-sig" if not tail.header else "utf-8"))
-    try:
-        record = msgspec.json.decode(text.removeprefix(b"\xef\xbb\xbf") if tail.line == 1 else text)
-    except NO_JSON as error:
-        raise ValueError("not valid JSON") from error
+    record = try_decode(text.removeprefix(b"\xef\xbb\xbf") if tail.line == 1 else text)
     if not isinstance(record, dict):
-        raise ValueError("not a JSON object")  # noqa: TRY004 - the same error as for invalid JSON
+        raise ValueError("not valid JSON" if record is None else "not a JSON object")  # noqa: TRY004
     return {name: value for name, value in record.items() if not isinstance(value, dict | list)}
 
 
 def _row(tail: Tail, text: str) -> dict[str, Any] | None:
     if not tail.header:
-        tail.separator = max(_SEPARATORS, key=text.count)
+        tail.separator = max(SEPARATORS, key=text.count)
     try:
         fields = next(csv.reader(io.StringIO(text, newline=""), delimiter=tail.separator, strict=True))
     except (csv.Error, StopIteration) as error:

@@ -10,11 +10,12 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import msgspec
 
-from quorum.connectors.archive.tidy import keyed_id, tidied
+from quorum.connectors.archive.tidy import LIMITS, keyed_id, tidied
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -121,51 +122,16 @@ class TextPublisher:
         return published
 
 
-def news(sink: Sink, *, id: str, source: str, published_at: int | None, title: str, text: str, url: str) -> TextEvent:
-    """Return the event of an article, without a key. It occurred when it was published, but never after its receipt."""
+def text_event(kind: type[TextEvent], sink: Sink, published_at: int | None, **fields: Any) -> TextEvent:  # noqa: ANN401 - those of the event
+    """Return the event of a text, without a key. It occurred when it was published, but never after its receipt."""
     received = sink.now()
-    return NewsPublished(
-        id=tidied("id", id),
-        key="",
-        occurred_at=_occurred(published_at, received),
-        observed_at=received,
-        source=tidied("source", source).strip(),
-        title=tidied("title", title),
-        text=tidied("text", text),
-        url=tidied("url", url),
-    )
-
-
-def tweet(
-    sink: Sink,
-    *,
-    id: str,
-    author: str,
-    posted_at: int | None,
-    text: str,
-    url: str = "",
-    followers: int = 0,
-    retweets: int = 0,
-    is_retweet: bool = False,
-) -> TextEvent:
-    """Return the event of a post, without a key."""
-    received = sink.now()
-    return TweetPosted(
-        id=tidied("id", id),
-        key="",
-        occurred_at=_occurred(posted_at, received),
-        observed_at=received,
-        author=tidied("author", author).strip(),
-        text=tidied("text", text),
-        followers=max(0, followers),
-        retweets=max(0, retweets),
-        is_retweet=is_retweet or text.startswith("RT @"),
-        url=tidied("url", url),
-    )
-
-
-def _occurred(at_ns: int | None, received: int) -> int:
-    return received if at_ns is None or at_ns <= EARLIEST_NS else min(at_ns, received)
+    if kind is TweetPosted:
+        fields["is_retweet"] = fields.get("is_retweet") or fields["text"].startswith("RT @")
+        fields |= {name: max(0, fields.get(name, 0)) for name in ("followers", "retweets")}
+    fields |= {name: tidied(name, fields[name]) for name in fields.keys() & LIMITS}
+    fields |= {name: fields[name].strip() for name in fields.keys() & {"author", "source"}}
+    occurred_at = received if published_at is None or published_at <= EARLIEST_NS else min(published_at, received)
+    return kind(key="", occurred_at=occurred_at, observed_at=received, **fields)
 
 
 def iso_ns(text: str) -> int | None:
@@ -175,8 +141,7 @@ def iso_ns(text: str) -> int | None:
         at = at.astimezone(UTC) if at.tzinfo else at.replace(tzinfo=UTC)
     except (ValueError, OverflowError):
         return None
-    since = at - datetime(1970, 1, 1, tzinfo=UTC)
-    return (since.days * 86_400 + since.seconds) * NS_PER_S + since.microseconds * 1_000
+    return (at - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(microseconds=1) * 1_000
 
 
 def iso(at_ns: int) -> str:

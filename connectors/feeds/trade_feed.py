@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from quorum.connectors.feeds.market import Fields, bar_of, number_of, trade_of
+from quorum.connectors.feeds.market import Fields, bar_of, converted, number_of, trade_of
 from quorum.connectors.feeds.protocol import Newest, Sink
 from quorum.connectors.feeds.venue import Traits, next_update
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
@@ -51,16 +51,18 @@ class TradeFeed:
             return
         self._number, self._ms = int(number), newest.occurred_at // NS_PER_MS
 
-    @property
-    def has_position(self) -> bool:
-        """Whether the last published trade is known."""
-        return self._number is not None
+    async def watch(self) -> None:
+        """Publish the missed trades, then new ones as they arrive by WebSocket, forever."""
+        if self._number is not None:
+            await self.repair()
+        while True:
+            await self.process(await next_update(self._venue.watch_trades(self._symbol)))
 
     async def process(self, trades: Sequence[Fields]) -> None:
         """Publish new trades in order, after any missing ones before them."""
         if not self._caught_up:
             self._caught_up = True
-            if self.has_position:
+            if self._number is not None:
                 await self.repair()
         for trade in self._in_order(trades):
             self._reset_if_renumbered(trade)
@@ -137,10 +139,9 @@ class TradeFeed:
         if self._traits.consecutive and self._number is not None and number <= self._number:
             self._sink.skip("already published")
             return
-        try:
-            event = trade_of(trade, self._key, self._sink.now())
-        except (TypeError, ValueError) as error:
-            self._sink.refuse(f"{self._key}: a trade cannot be read: {error}", str(trade.get("info")))
+        sink, key = self._sink, self._key
+        event = converted(sink, f"{key}: a trade", trade.get("info"), lambda: trade_of(trade, key, sink.now()))
+        if event is None:
             return
         if self._traits.consecutive and self._number is not None and number > self._number + 1:
             missing = f"{self._number + 1} to {number - 1}"
@@ -228,10 +229,9 @@ class Bars:
     def _publish(self, candle: Sequence[Any]) -> None:
         if self._next_ms is not None and candle[0] < self._next_ms:
             return
-        try:
-            event = bar_of(candle, self._key, self._interval_ns, self._sink.now())
-        except (TypeError, ValueError) as error:
-            self._sink.refuse(f"{self._key}: a bar cannot be read: {error}", str(candle))
-            return
-        self._sink.put(event)
-        self._next_ms = event.occurred_at // NS_PER_MS
+        sink, key = self._sink, self._key
+        if event := converted(
+            sink, f"{key}: a bar", candle, lambda: bar_of(candle, key, self._interval_ns, sink.now())
+        ):
+            sink.put(event)
+            self._next_ms = event.occurred_at // NS_PER_MS

@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Literal, TypeVar
 
 import ccxt
 import ccxt.pro
@@ -31,6 +32,7 @@ RATES_PER_PAGE = 100
 MAX_REASON_CHARS = 300
 FIRST_ERROR_STATUS = 400
 Ticker = dict[str, Any]
+T = TypeVar("T")
 
 
 class Traits(Struct, frozen=True):
@@ -50,9 +52,12 @@ class Traits(Struct, frozen=True):
     """Field of the venue's message with the quote's number."""
     quote_ms: str = ""
     """Field with the time of the order book's change in ms; ccxt reads the time of sending."""
+    history: Literal["", "by_number", "by_cursor"] = ""
+    """How past trades can be paged without losing any: by the consecutive numbers of aggregate trades, or by a time in
+    ns that each response gives for the next request."""
 
 
-_BINANCE: dict[str, Any] = {"consecutive": True, "quote_number": "u", "quote_ms": "T"}
+_BINANCE: dict[str, Any] = {"consecutive": True, "quote_number": "u", "quote_ms": "T", "history": "by_number"}
 _SPOT = Traits(**_BINANCE, by_number="publicGetHistoricalTrades", recent="publicGetTrades")
 TRAITS: dict[str, Traits] = {
     "binance": _SPOT,
@@ -60,8 +65,9 @@ TRAITS: dict[str, Traits] = {
     "binanceusdm": Traits(
         **_BINANCE, by_number="fapiPublicGetHistoricalTrades", recent="fapiPublicGetTrades", page=500
     ),
+    "binancecoinm": Traits(history="by_number"),
     "coinbase": Traits(consecutive=True, newest_first=True),
-    "kraken": Traits(consecutive=True),
+    "kraken": Traits(consecutive=True, history="by_cursor"),
 }
 
 
@@ -168,24 +174,16 @@ def tap(venue: Any, sink: Sink, on_quote: Callable[[Ticker], None]) -> None:  # 
         if known.setdefault(url, made) is not made:
             raise ccxt.NetworkError("the connection was lost")
         if "resolve" not in vars(made):
-            made.resolve = _each_quote(made.resolve, on_quote)
-            made.handle_text_or_binary_message = _guarded(made.handle_text_or_binary_message, sink)
+            made.resolve = partial(resolved, made.resolve)
+            made.handle_text_or_binary_message = partial(handled, made.handle_text_or_binary_message)
         return made
 
-    venue.client = client
-
-
-def _each_quote(resolve: Callable[..., Any], on_quote: Callable[[Ticker], None]) -> Callable[..., Any]:
-    def resolved(result: Any, message_hash: str) -> Any:  # noqa: ANN401
+    def resolved(resolve: Callable[..., object], result: object, message_hash: str) -> object:
         if isinstance(result, dict) and "bid" in result and "ask" in result:
             on_quote(result)
         return resolve(result, message_hash)
 
-    return resolved
-
-
-def _guarded(handle: Callable[[str | bytes], None], sink: Sink) -> Callable[[str | bytes], None]:
-    def handled(data: str | bytes) -> None:
+    def handled(handle: Callable[[str | bytes], None], data: str | bytes) -> None:
         sink.heartbeat()
         try:
             handle(data)
@@ -193,7 +191,7 @@ def _guarded(handle: Callable[[str | bytes], None], sink: Sink) -> Callable[[str
             text = data if isinstance(data, str) else data.decode("utf-8", "replace")
             sink.refuse(f"a message cannot be read: {type(error).__name__}", text)
 
-    return handled
+    venue.client = client
 
 
 async def next_update(update: Awaitable[Any]) -> Any:  # noqa: ANN401
@@ -207,10 +205,20 @@ async def next_update(update: Awaitable[Any]) -> Any:  # noqa: ANN401
         raise ccxt.NetworkError("the connection was closed") from None
 
 
-def as_feed_error(venue: Any, name: str, error: BaseException) -> FeedError:  # noqa: ANN401
-    """Return a FeedError with the exchange's error in one sentence and the wait that it asks for."""
-    reason = " ".join(str(error).split())[:MAX_REASON_CHARS]
-    return FeedError(f"{name}: {type(error).__name__}: {reason}", asked_wait_s(venue))
+async def together(jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+    """Run jobs concurrently and return their results. The first error cancels the others and is raised by itself."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(job) for job in jobs]
+    except ExceptionGroup as failed:
+        raise failed.exceptions[0] from None
+    return [task.result() for task in tasks]
+
+
+def as_feed_error(name: str, error: Exception, retry_after_s: float = 0.0) -> FeedError:
+    """Return a FeedError with any error of a feed in one sentence."""
+    kind = "" if isinstance(error, FeedError) else f"{type(error).__name__}: "
+    return FeedError(f"{name}: {kind}{' '.join(str(error).split())[:MAX_REASON_CHARS]}", retry_after_s)
 
 
 def asked_wait_s(venue: Any) -> float:  # noqa: ANN401

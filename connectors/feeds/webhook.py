@@ -10,16 +10,15 @@ from __future__ import annotations
 import asyncio
 import hmac
 from collections.abc import Sequence
-from typing import Any
 
 import msgspec
 from aiohttp import web
 
 from quorum.connectors.archive.tidy import address_id, content_id
-from quorum.connectors.feeds.http import NO_JSON
-from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink, Stream
 from quorum.connectors.feeds.settings import WebhookFeed
-from quorum.connectors.feeds.texts import TextEvent, TextPublisher, iso_ns, news, plain_text, tweet
+from quorum.connectors.feeds.texts import TextEvent, TextPublisher, iso_ns, plain_text, text_event
+from quorum.connectors.importers.raw import try_decode
 from quorum.connectors.importers.report import printable
 from quorum.connectors.keys import secret_in
 from quorum.connectors.serving import REQUEST_S, body_of, serving
@@ -27,19 +26,8 @@ from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS, check
 from quorum.schemas.errors import FeedError, QuorumError, RefusedError
-from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
-_KINDS: dict[str, type[Event]] = {
-    "news": NewsPublished,
-    "tweets": TweetPosted,
-    "trades": TradeTicked,
-    "quotes": QuoteTicked,
-    "bars": BarClosed,
-}
-"""Event types that may come from outside, by their names in the settings. Orders, fills and commands are never
-accepted.
-"""
 TIMESTAMP, SIGNATURE = "X-Quorum-Timestamp", "X-Quorum-Signature"
 MIN_SECRET_CHARS = 16
 _MAX_ITEMS = 1_000
@@ -67,10 +55,6 @@ class _Head(msgspec.Struct, frozen=True):
     type: object = None
 
 
-_head, _posted = msgspec.json.Decoder(_Head).decode, msgspec.json.Decoder(_Posted).decode
-_items = msgspec.json.Decoder(tuple[msgspec.Raw, ...]).decode
-
-
 def sign(secret: str, timestamp: str, body: bytes) -> str:
     """Return a request's signature: the HMAC-SHA256, in hex, of the timestamp, a full stop and the body."""
     return hmac.digest(secret.encode(), f"{timestamp}.".encode() + body, "sha256").hex()
@@ -81,7 +65,7 @@ class _Refusal(Exception):  # noqa: N818 - a response, not an internal error
 
     def __init__(self, status: int, why: str) -> None:
         super().__init__(why)
-        self.status, self.why = status, why
+        self.status = status
 
 
 class Webhook:
@@ -93,13 +77,10 @@ class Webhook:
         self._settings, self._secret = settings, secret_in(settings.secret_env)
         if len(self._secret) < MIN_SECRET_CHARS:
             raise FeedError(f"feed {name}: {settings.secret_env} needs at least {MIN_SECRET_CHARS} characters")
-        self._news, self._tweets = (
-            TextPublisher(NewsPublished, settings.keys),
-            TextPublisher(TweetPosted, settings.keys),
-        )
+        self._publishers = {kind: TextPublisher(kind, settings.keys) for kind in (NewsPublished, TweetPosted)}
         texts = {"news": settings.keys, "tweets": settings.keys}
         self.streams: Sequence[Stream] = [
-            (_KINDS[name], key) for name in settings.tell for key in texts.get(name, settings.instruments)
+            (EVENT_TYPES[name], key) for name in settings.tell for key in texts.get(name, settings.instruments)
         ]
         """Every stream that may be posted to."""
         self._accepted: dict[str, int] = {}
@@ -134,8 +115,8 @@ class Webhook:
             published, unmatched = self._process(body, sink)
             self._accepted[signature] = expires_at
         except _Refusal as refusal:
-            sink.refuse(refusal.why)
-            return web.json_response({"error": refusal.why}, status=refusal.status)
+            sink.refuse(str(refusal))
+            return web.json_response({"error": str(refusal)}, status=refusal.status)
         return web.json_response({"published": published, "unmatched": unmatched}, status=202)
 
     async def _verified(self, request: web.BaseRequest, sink: Sink) -> tuple[bytes, str, int]:
@@ -181,80 +162,78 @@ class Webhook:
     def _process(self, body: bytes, sink: Sink) -> tuple[int, int]:
         """Publish everything in a body. Returns the number of published events and of texts without a matching key."""
         try:
-            parts = _items(body) if body.lstrip().startswith(b"[") else (msgspec.Raw(body),)
-        except NO_JSON:
+            parts = (
+                msgspec.json.decode(body, type=tuple[msgspec.Raw, ...])
+                if body.lstrip().startswith(b"[")
+                else (msgspec.Raw(body),)
+            )
+        except codec.UNREADABLE:
             raise _Refusal(422, "the body is not valid JSON; send an object or an array of objects") from None
         if len(parts) > _MAX_ITEMS:
             raise _Refusal(422, f"the body contains over {_MAX_ITEMS:,} items; split it")
-        items = [
-            self._item(bytes(part), f"item {place}: " if len(parts) > 1 else "", sink)
-            for place, part in enumerate(parts)
-        ]
-        published = unmatched = 0
-        for event, keys in items:
-            count = self._publish(event, keys, sink)
-            published += count
-            unmatched += not count
-        return published, unmatched
+        items = []
+        for place, part in enumerate(parts):
+            try:
+                items.append(self._item(bytes(part), sink))
+            except _Refusal as refusal:
+                raise _Refusal(refusal.status, f"item {place}: {refusal}" if len(parts) > 1 else str(refusal)) from None
+        counts = [self._publish(event, keys, sink) for event, keys in items]
+        return sum(counts), counts.count(0)
 
     def _publish(self, event: Event, keys: Sequence[str] | None, sink: Sink) -> int:
         if isinstance(event, TextEvent) and not event.key:
-            publisher = self._news if isinstance(event, NewsPublished) else self._tweets
-            return publisher.publish(sink, event, keys)
+            return self._publishers[type(event)].publish(sink, event, keys)
         sink.put(event)
         return 1
 
-    def _item(self, data: bytes, where: str, sink: Sink) -> tuple[Event, Sequence[str] | None]:
+    def _item(self, data: bytes, sink: Sink) -> tuple[Event, Sequence[str] | None]:
         """Parse an event or a text. A text is returned with the key that it names, if any."""
-        try:
-            head = _head(data)
-        except NO_JSON:
-            raise _Refusal(422, f"{where}not a JSON object") from None
+        head = try_decode(data, _Head)
+        if head is None:
+            raise _Refusal(422, "not a JSON object")
         try:
             if head.type is not None:
-                event = self._event(data, where, sink)
-                self._allow(event, event.key, where)
+                event = self._event(data, sink)
+                self._allow(event, event.key)
                 return event, None
-            posted = _posted(data)
-            text = self._text(posted, where, sink)
+            posted = msgspec.json.decode(data, type=_Posted)
+            text = self._text(posted, sink)
             check(msgspec.structs.replace(text, key=posted.key or "any"))
         except RefusedError as error:
-            raise _Refusal(422, f"{where}{error}") from None
-        except NO_JSON as error:
-            raise _Refusal(422, f"{where}{printable(str(error))}") from None
-        self._allow(text, posted.key, where)
+            raise _Refusal(422, str(error)) from None
+        except codec.UNREADABLE as error:
+            raise _Refusal(422, printable(str(error))) from None
+        self._allow(text, posted.key)
         return text, [posted.key] if posted.key else None
 
-    def _allow(self, event: Event, key: str, where: str) -> None:
+    def _allow(self, event: Event, key: str) -> None:
         """Refuse types and keys that the settings do not name. A text without a key gets its keys from its words."""
         kind, name = type(event), type(event).__name__
         if kind not in dict(self.streams):
-            allowed = " and ".join(_KINDS[each].__name__ for each in self._settings.tell)
-            raise _Refusal(403, f"{where}{name} is not accepted here, only {allowed}; see `tell` in the settings")
+            allowed = " and ".join(EVENT_TYPES[each].__name__ for each in self._settings.tell)
+            raise _Refusal(403, f"{name} is not accepted here, only {allowed}; see `tell` in the settings")
         if key and (kind, key) not in self.streams:
             setting = "keys" if isinstance(event, TextEvent) else "instruments"
-            raise _Refusal(403, f"{where}{name} is not accepted for this key; see `{setting}` in the settings")
+            raise _Refusal(403, f"{name} is not accepted for this key; see `{setting}` in the settings")
 
-    def _event(self, data: bytes, where: str, sink: Sink) -> Event:
+    def _event(self, data: bytes, sink: Sink) -> Event:
         event = codec.decode(data)
         if event.observed_at > sink.now() + MAX_CLOCK_SKEW_NS:
-            raise _Refusal(422, f"{where}observed_at is in the future; correct the sender's clock")
+            raise _Refusal(422, "observed_at is in the future; correct the sender's clock")
         if event.book or event.seq or event.cause:
-            raise _Refusal(422, f"{where}book, seq and cause are set by Quorum; leave them out")
+            raise _Refusal(422, "book, seq and cause are set by Quorum; leave them out")
         return event
 
-    def _text(self, posted: _Posted, where: str, sink: Sink) -> TextEvent:
+    def _text(self, posted: _Posted, sink: Sink) -> TextEvent:
         published_at = iso_ns(posted.published_at) if posted.published_at else None
         if posted.published_at and published_at is None:
-            raise _Refusal(422, f"{where}published_at is not a valid time; write it as 2024-01-02T10:00:00Z")
+            raise _Refusal(422, "published_at is not a valid time; write it as 2024-01-02T10:00:00Z")
         source = posted.source or posted.author or self._settings.source or self.name
         title, text = plain_text(posted.title), plain_text(posted.text)
         if not title and not text:
-            raise _Refusal(422, f"{where}title and text are both empty; set at least one")
-        fields: dict[str, Any] = {"text": text, "url": posted.url}
-        fields["id"] = posted.id or (
-            address_id(posted.url) if posted.url else content_id(source, published_at, title or text)
+            raise _Refusal(422, "title and text are both empty; set at least one")
+        id_ = posted.id or (address_id(posted.url) if posted.url else content_id(source, published_at, title or text))
+        by = {"source": source, "title": title} if title else {"author": posted.author or source}
+        return text_event(
+            NewsPublished if title else TweetPosted, sink, published_at, id=id_, text=text, url=posted.url, **by
         )
-        if title:
-            return news(sink, **fields, source=source, title=title, published_at=published_at)
-        return tweet(sink, **fields, author=posted.author or source, posted_at=published_at)

@@ -7,18 +7,19 @@ documents: https://docs.x.com/x-api/fundamentals/handling-disconnections
 from __future__ import annotations
 
 import html
+from collections import Counter
 from collections.abc import AsyncIterator, Sequence
-from typing import Any
 
 import aiohttp
 
 from quorum.connectors.feeds import xwire as wire
-from quorum.connectors.feeds.http import REFUSED_S, Service, read_body, try_decode
-from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.feeds.http import REFUSED_S, Failure, HttpFeed
+from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.settings import XFeed
-from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, tweet
+from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, text_event
+from quorum.connectors.importers.raw import try_decode
 from quorum.connectors.keys import key_for
-from quorum.connectors.retries import backoff_s, retry_delay_s
+from quorum.connectors.retries import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import TweetPosted
@@ -38,103 +39,69 @@ _SEARCHABLE_NS = (7 * 86_400 - 120) * NS_PER_S
 _OVERLAP_NS = 30 * NS_PER_S
 """Overlap of a search with what has been published, because posts do not arrive in the order of their ids."""
 _NETWORK_STEP_S, _NETWORK_MOST_S = 0.25, 16.0
-_HTTP_FIRST_S, _HTTP_MOST_S = 5.0, 320.0
-_LIMITED_FIRST_S, _LIMITED_MOST_S = 60.0, 900.0
-_OK, _CREATED, _UNAUTHORISED, _FORBIDDEN, _LIMITED = 200, 201, 401, 403, 429
+_BACKOFFS_S = {"limited": (60.0, 900.0), "broken": (5.0, 320.0)}
+"""First and longest wait by kind of failure. After a network error, it grows in steps from 0."""
 
 
-class _Backoff:
-    """Backoff before the next connection attempt, as documented by X."""
-
-    def __init__(self) -> None:
-        self.connected()
-
-    def connected(self) -> None:
-        """Reset the backoff."""
-        self._network = self._http = self._limited = 0
-
-    def network(self) -> float:
-        """Return the wait after a network error: none at first, then 250 ms more per attempt, up to 16 s."""
-        self._network += 1
-        return min(_NETWORK_STEP_S * (self._network - 1), _NETWORK_MOST_S)
-
-    def http(self) -> float:
-        """Return the wait after an HTTP error: 5 s, doubled per attempt, up to 320 s."""
-        self._http += 1
-        return backoff_s(self._http, _HTTP_FIRST_S, _HTTP_MOST_S)
-
-    def limited(self, delay_s: float) -> float:
-        """Return the wait after a rate limit: what the response asks for, or else a minute, doubled per attempt."""
-        self._limited += 1
-        return delay_s or backoff_s(self._limited, _LIMITED_FIRST_S, _LIMITED_MOST_S)
-
-
-class X:
+class X(HttpFeed):
     """Publishes the posts that match the feed's keys."""
+
+    SERVICE = "X"
 
     def __init__(self, name: str, settings: XFeed) -> None:
         """Raises SecretError if the token is missing or not bound to `url`, and FeedError if a rule is too long."""
-        token = key_for(settings.url, settings.bearer_token_env)
-        self.name = name
-        self._settings, self._url = settings, settings.url.rstrip("/")
-        self._service = Service(name, self._url, token)
-        self._headers = {"Authorization": f"Bearer {token}"}
-        self._publisher = TextPublisher(TweetPosted, settings.keys)
+        token, publisher = key_for(settings.url, settings.bearer_token_env), TextPublisher(TweetPosted, settings.keys)
+        advice = f"check the token in {settings.bearer_token_env} and its access level"
+        headers = {"Authorization": f"Bearer {token}"}
+        super().__init__(name, settings.url.rstrip("/"), publisher, secret=token, headers=headers, if_denied=advice)
+        self._settings, self._failures = settings, Counter[str]()
         self._rules = {key: _rule(name, key, words, settings.query) for key, words in settings.keys.items()}
-        self._backoff = _Backoff()
 
-    @property
-    def streams(self) -> Sequence[Stream]:
-        """Posts under each key."""
-        return self._publisher.streams
+    def wait_s(self, failure: Failure) -> float:
+        """Count a failure, and return the wait that X documents for so many in a row."""
+        failure = "broken" if failure == "unfit" else failure
+        self._failures[failure] += 1
+        if failure == "network":
+            return min(_NETWORK_STEP_S * (self._failures[failure] - 1), _NETWORK_MOST_S)
+        return backoff_s(self._failures[failure], *_BACKOFFS_S.get(failure, (REFUSED_S, REFUSED_S)))
 
-    async def run(self, sink: Sink, since: Since) -> None:
-        """Publish the posts missed since the last published one, then new ones as they arrive."""
+    async def poll(self, sink: Sink, since: Since) -> None:
+        """Publish the posts missed since the last published one, then new ones until the stream fails."""
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=self._settings.stale_s)
-        async with self._service.session(self._headers, self._backoff.network) as session:
-            await self._sync_rules(session, sink)
-            async with session.get(
-                self._url + _STREAM, params=_FIELDS, timeout=timeout, allow_redirects=False
-            ) as response:
-                await self._require(response, sink, _OK)
-                sink.heartbeat()
-                await self._repair(session, sink, since)
-                await self._read(response, sink)
+        await self._sync_rules(sink)
+        async with self.request(sink, _STREAM, params=_FIELDS, timeout=timeout) as response:
+            sink.heartbeat()
+            await self._repair(sink, since)
+            await self._read(response, sink)
 
-    async def _sync_rules(self, session: aiohttp.ClientSession, sink: Sink) -> None:
+    async def _sync_rules(self, sink: Sink) -> None:
         """Update this feed's rules at X to match its settings. Rules made by others are left alone."""
         prefix = f"quorum/{self.name}/"
         tags = {value: f"{prefix}{key}" for key, value in self._rules.items()}
-        async with session.get(self._url + _RULES, allow_redirects=False) as response:
-            existing: list[wire.Rule] = (await self._json(response, sink, wire.rules, _OK)).data
+        existing = (await self.json(sink, wire.Rules, _RULES)).data
         stale = [rule.id for rule in existing if rule.tag.startswith(prefix) and tags.get(rule.value) != rule.tag]
         if stale:
-            deletion = {"delete": {"ids": stale}}
-            async with session.post(self._url + _RULES, json=deletion, allow_redirects=False) as response:
-                await self._json(response, sink, wire.rules_changed, _OK)
+            await self.json(sink, wire.Rules, _RULES, json={"delete": {"ids": stale}})
         remaining = {rule.value for rule in existing if rule.id not in stale}
         missing = [{"value": value, "tag": tag} for value, tag in tags.items() if value not in remaining]
         if missing:
-            async with session.post(self._url + _RULES, json={"add": missing}, allow_redirects=False) as response:
-                changed: wire.RulesChanged = await self._json(response, sink, wire.rules_changed, _OK, _CREATED)
+            changed = await self.json(sink, wire.Rules, _RULES, json={"add": missing})
             refused = [problem for problem in changed.errors if problem.title != "DuplicateRule"]
             if refused:
-                raise self._service.error(f"X rejected a rule: {refused[0].summary}", REFUSED_S)
+                raise self.error(f"X rejected a rule: {refused[0].summary}")
 
-    async def _repair(self, session: aiohttp.ClientSession, sink: Sink, since: Since) -> None:
+    async def _repair(self, sink: Sink, since: Since) -> None:
         """Publish what was posted since the newest post of each key, oldest first. Keys without a post are skipped."""
         found: dict[int, tuple[wire.Tweet, wire.Includes]] = {}
         for key, rule in self._rules.items():
             newest = since.get((TweetPosted, key))
             if newest is not None:
-                async for page in self._search(session, sink, rule, newest.occurred_at):
+                async for page in self._search(sink, rule, newest.occurred_at):
                     found |= {int(post.id): (post, page.includes) for post in page.data if wire.is_id(post.id)}
         for _, (post, includes) in sorted(found.items()):
             self._publish(sink, post, includes)
 
-    async def _search(
-        self, session: aiohttp.ClientSession, sink: Sink, rule: str, last_ns: int
-    ) -> AsyncIterator[wire.Page]:
+    async def _search(self, sink: Sink, rule: str, last_ns: int) -> AsyncIterator[wire.Page]:
         oldest = sink.now() - _SEARCHABLE_NS
         params = {"query": rule, "max_results": "100", "sort_order": "recency", **_FIELDS}
         if last_ns - _OVERLAP_NS > oldest:
@@ -142,8 +109,7 @@ class X:
         else:
             params["start_time"] = iso(oldest)
         for _ in range(self._settings.repair_pages):
-            async with session.get(self._url + _RECENT, params=params, allow_redirects=False) as response:
-                page: wire.Page = await self._json(response, sink, wire.page, _OK)
+            page = await self.json(sink, wire.Page, _RECENT, params=params)
             sink.heartbeat()
             yield page
             if not page.meta.next_token:
@@ -161,36 +127,35 @@ class X:
             for line in lines:
                 self._process_line(sink, line.strip())
             if len(rest) > _MAX_LINE_BYTES:
-                raise self._service.error(
-                    f"X sent a line of more than {_MAX_LINE_BYTES:,} bytes", self._backoff.network()
-                )
-        raise self._service.error("X closed the stream", self._backoff.network())
+                raise self.error(f"X sent a line of more than {_MAX_LINE_BYTES:,} bytes", "network")
+        raise self.error("X closed the stream", "network")
 
     def _process_line(self, sink: Sink, line: bytes) -> None:
-        self._backoff.connected()
+        self._failures.clear()
         sink.heartbeat()
         if not line:
             return
-        message: wire.Message | None = try_decode(wire.message, line)
+        message: wire.Message | None = try_decode(line, wire.Message)
         if message is None:
-            sink.refuse("a line of the stream is not a post", self._service.redact(line.decode("utf-8", "replace")))
+            sink.refuse("a line of the stream is not a post", self.redact(line))
         elif message.data is not None:
             self._publish(sink, message.data, message.includes)
         else:
             reason = message.errors[0].summary if message.errors else message.summary
-            raise self._service.error(f"X closed the stream: {reason}", self._backoff.network())
+            raise self.error(f"X closed the stream: {reason}", "network")
 
     def _publish(self, sink: Sink, post: wire.Tweet, includes: wire.Includes) -> None:
         if not wire.is_id(post.id):
-            sink.refuse("a post has no valid id", self._service.redact(post.text))
+            sink.refuse("a post has no valid id", self.redact(post.text))
             return
         user = next((user for user in includes.users if user.id == post.author_id), wire.User(id=post.author_id))
         text = post.note_tweet.text or post.text
-        event = tweet(
+        event = text_event(
+            TweetPosted,
             sink,
+            iso_ns(post.created_at) or wire.at_id(int(post.id)),
             id=post.id,
             author=user.username or user.id,
-            posted_at=iso_ns(post.created_at) or wire.at_id(int(post.id)),
             text=html.unescape(text),
             url=f"https://x.com/{user.username or 'i'}/status/{post.id}",
             followers=user.public_metrics.followers_count,
@@ -198,28 +163,6 @@ class X:
             is_retweet=any(each.type == "retweeted" for each in post.referenced_tweets),
         )
         self._publisher.publish(sink, event)
-
-    async def _json(self, response: aiohttp.ClientResponse, sink: Sink, decode: wire.Decode, *expected: int) -> Any:  # noqa: ANN401
-        await self._require(response, sink, *expected)
-        data = await read_body(response)
-        value = try_decode(decode, data) if data is not None else None
-        if value is None:
-            raise self._service.error("X returned an unexpected response", self._backoff.http())
-        return value
-
-    async def _require(self, response: aiohttp.ClientResponse, sink: Sink, *expected: int) -> None:
-        """Raise FeedError for any other status, with the wait that X asks for or documents."""
-        if response.status in expected:
-            return
-        problem: wire.Problem | None = try_decode(wire.problem, await read_body(response) or b"")
-        reason = f"{response.status} {problem.summary if problem else ''}".strip()
-        if response.status in (_UNAUTHORISED, _FORBIDDEN):
-            hint = f"check the token in {self._settings.bearer_token_env} and its access level"
-            raise self._service.error(f"X denied access ({reason}); {hint}", REFUSED_S)
-        if response.status == _LIMITED:
-            wait_s = self._backoff.limited(retry_delay_s(response.headers, sink.now(), or_reset=True))
-            raise self._service.error(f"too many requests or connections ({reason})", wait_s)
-        raise self._service.error(f"X returned HTTP {reason}", self._backoff.http())
 
 
 def _rule(feed: str, key: str, words: Sequence[str], query: str) -> str:

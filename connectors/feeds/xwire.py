@@ -5,15 +5,11 @@ Their structure follows https://docs.x.com/x-api/posts: filtered stream, its rul
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 from msgspec import Struct
-from msgspec.json import Decoder
 
+from quorum.connectors.feeds.http import Problem
 from quorum.schemas.base import NS_PER_MS
 
-Decode = Callable[[bytes], Any]
 _EPOCH_MS = 1_288_834_974_657
 """Epoch of X's ids. An id consists of the ms since then and 22 bits for machine and sequence."""
 _MACHINE_BITS = 22
@@ -65,19 +61,6 @@ class Includes(Struct, frozen=True):
     users: tuple[User, ...] = ()
 
 
-class Problem(Struct, frozen=True):
-    """An error as X reports it."""
-
-    title: str = ""
-    detail: str = ""
-    value: str = ""
-
-    @property
-    def summary(self) -> str:
-        """The error in one line."""
-        return ": ".join(part for part in (self.title, self.detail or self.value) if part)
-
-
 class Message(Problem, frozen=True):
     """A line of the stream: a post, or the reason why the stream ends."""
 
@@ -95,14 +78,9 @@ class Rule(Struct, frozen=True):
 
 
 class Rules(Struct, frozen=True):
-    """The existing rules."""
+    """The existing rules, or the result of adding or deleting some."""
 
     data: tuple[Rule, ...] = ()
-
-
-class RulesChanged(Struct, frozen=True):
-    """Result of adding or deleting rules."""
-
     errors: tuple[Problem, ...] = ()
 
 
@@ -118,13 +96,6 @@ class Page(Struct, frozen=True):
     data: tuple[Tweet, ...] = ()
     includes: Includes = Includes()
     meta: Meta = Meta()
-
-
-message: Decode = Decoder(Message).decode
-problem: Decode = Decoder(Problem).decode
-rules: Decode = Decoder(Rules).decode
-rules_changed: Decode = Decoder(RulesChanged).decode
-page: Decode = Decoder(Page).decode
 
 
 def is_id(text: str) -> bool:

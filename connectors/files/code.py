@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import ast
-from hashlib import file_digest
 from pathlib import Path
 from shutil import copyfile
 
 from msgspec.structs import replace
 
+from quorum.connectors.files.plain import file_sha256
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.schemas.book.code import MAX_SOURCE_CHARS, Code
 from quorum.schemas.book.weights import Weights
@@ -25,7 +25,7 @@ def read_code(path: Path) -> Code:
     for file in files:
         if not file.is_file():
             raise BookError(f"{file}: no such file, but {code.file} names it; train the model first")
-    return replace(code, files=tuple(Weights(path=str(file), sha256=_sha256(file)) for file in files))
+    return replace(code, files=tuple(Weights(path=str(file), sha256=file_sha256(file, BookError)) for file in files))
 
 
 def read_source(path: Path) -> Code:
@@ -49,18 +49,10 @@ def copy_verified(file: Weights, source: Path, target: Path) -> None:
     try:
         with atomic_write(target) as part:
             copyfile(source, part)
-            if _sha256(part) != file.sha256:
+            if file_sha256(part, BookError) != file.sha256:
                 raise BookError(f"{source}: has changed since the book recorded {file}; replay or apply the book again")
     except OSError as error:
         raise BookError(f"{source}: cannot be copied to {target.parent}: {error.strerror or error}") from None
-
-
-def _sha256(path: Path) -> str:
-    try:
-        with path.open("rb") as file:
-            return file_digest(file, "sha256").hexdigest()
-    except OSError as error:
-        raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
 
 
 def _model_files(code: Code) -> list[str] | None:

@@ -1,11 +1,12 @@
-"""Checks folders from untrusted sources for links and pipes: links lead outside, and pipes never end."""
+"""Checks files from untrusted sources: links lead outside, pipes never end, and contents change."""
 
 from __future__ import annotations
 
 import os
+from hashlib import file_digest
 from pathlib import Path
 
-from quorum.schemas.errors import ArchiveError
+from quorum.schemas.errors import ArchiveError, QuorumError
 
 
 def check_plain(folder: Path) -> None:
@@ -26,6 +27,15 @@ def check_plain(folder: Path) -> None:
 def _entries(folder: Path | os.DirEntry[str]) -> list[os.DirEntry[str]]:
     with os.scandir(folder) as found:
         return [entry for entry in found if not entry.name.startswith(".")]
+
+
+def file_sha256(path: Path, failure: type[QuorumError]) -> str:
+    """Return the SHA-256 of a file in hex. Raises `failure` if it cannot be read."""
+    try:
+        with path.open("rb") as file:
+            return file_digest(file, "sha256").hexdigest()
+    except OSError as error:
+        raise failure(f"{path}: cannot be read: {error.strerror or error}") from None
 
 
 def is_inside(root: Path, path: Path) -> bool:

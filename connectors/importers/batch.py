@@ -1,16 +1,18 @@
-"""The common form of imported rows before they are checked: one kind of row in archive columns, with nulls for
-unreadable values.
-"""
+"""A batch: the rows of one kind from one source, on their way from a file into the archive."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.connectors.archive.columns import Mask
+from quorum.connectors.importers.raw import NO_ROWS, ROW
 from quorum.connectors.importers.report import Report
+from quorum.connectors.importers.settings import Settings
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
 
@@ -23,12 +25,13 @@ MAX_FOUND_SKEW_MS = 60_000
 
 @dataclass
 class Batch:
-    """Unchecked rows of one kind from one source. The table has the archive's columns and `#row`."""
+    """Rows of one kind from one source, and what the import has found out about them."""
 
-    kind: str
-    table: pa.Table
+    settings: Settings
     report: Report
-    received: bool
+    table: pa.Table = field(default_factory=lambda: NO_ROWS)
+    """The archive's columns and `#row`, with nulls for unreadable values."""
+    received: bool = False
     """Whether the source has the time at which each row was received."""
     timed: bool = True
     """Whether the source has the time at which each event occurred. If not, the time of receipt is used."""
@@ -36,6 +39,25 @@ class Batch:
     """Whether the source numbers its rows. If not, `number` is null and derived from the time."""
     used: set[str] = field(default_factory=set)
     """Fields of `Settings` that the reader had a use for; see `check_used`."""
+
+    @property
+    def kind(self) -> str:
+        """Kind of the rows."""
+        return self.report.kind
+
+    def note(self, text: str) -> None:
+        """Add an assumption, a truncation or skipped data to the report."""
+        self.report.notes.append(text)
+
+    def drop(self, faults: Iterable[tuple[str, str, Mask]]) -> None:
+        """Drop and count rows. A fault is a column, a reason and a mask; a row with several counts under the first."""
+        table, bad = self.table, np.zeros(self.table.num_rows, np.bool_)
+        for name, reason, mask in faults:
+            if len(new := np.flatnonzero(mask & ~bad)):
+                example = f"row {table[ROW][new[0]].as_py()}: {name} {table[name][new[0]].as_py()!r}"
+                self.report.drop(f"{name} {reason}", len(new), example)
+                bad |= mask
+        self.table = table.filter(pa.array(~bad)) if bad.any() else table
 
 
 def set_column(table: pa.Table, name: str, column: object) -> pa.Table:

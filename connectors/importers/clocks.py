@@ -7,11 +7,11 @@ import re
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.mapping import CLOCK, Picked
-from quorum.connectors.importers.report import Report
 from quorum.connectors.importers.settings import Settings
 from quorum.connectors.importers.values import ZONED, is_iso, is_text, strings, times
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
 
 _DATE = r"^\s*\d{4}-\d{2}-\d{2}\s*$"
 _CLOCK_CODES = re.compile("%[HIRTcrXs]")
@@ -26,30 +26,43 @@ _YEAR_FIRST = {
 """Patterns that can mean only one thing, and how each becomes ISO 8601."""
 
 
-def with_times(picked: Picked, settings: Settings, report: Report, used: set[str]) -> Picked:
+def with_times(picked: Picked, batch: Batch) -> Picked:
     """Return the columns with a time of day joined to its date, and with all times in a form that `times` reads."""
-    picked, form = dict(picked), settings.time_format
+    picked, settings, form = dict(picked), batch.settings, batch.settings.time_format
     clock = picked.pop(CLOCK, None)
     if clock is not None and _CLOCK_CODES.search(form):
         picked["ts"], clock = _joined(picked["ts"], clock), None
     names = [name for name in ("ts", "observed_at") if name in picked]
     for name in names:
         picked[name] = _parsed(picked[name], form) if form else _as_iso(picked[name], settings)
-    used.add("time_format")
+    batch.used.add("time_format")
     if clock is not None and not pc.all(pc.match_substring_regex(_trimmed(clock), "^[0:]+$")).as_py():
         picked["ts"] = _joined(picked["ts"], _as_iso_clock(clock))
     if any(not pa.types.is_temporal(picked[name].type) for name in names):
-        used.add("time_unit")
+        batch.used.add("time_unit")
     if settings.kind == "bars" and are_dates(picked["ts"]):
-        report.notes.append("dates without a time: each is stored as that day in UTC")
+        batch.note("dates without a time: each is stored as that day in UTC")
     elif not all(_names_zone(picked[name], settings) for name in names):
-        used.add("tz")
-        report.notes.append(f"times without a zone are taken as {settings.tz or 'UTC'} (--tz)")
+        batch.used.add("tz")
+        batch.note(f"times without a zone are taken as {settings.tz or 'UTC'} (--tz)")
     if settings.kind != "bars" and are_dates(picked[names[-1]]):
         following = pc.add(times(picked[names[-1]], "auto", ""), NS_PER_DAY)
         picked[names[-1]] = following.cast(pa.timestamp("ns"))
-        report.notes.append("dates without a time: each row counts as known when its day has ended")
+        batch.note("dates without a time: each row counts as known when its day has ended")
     return picked
+
+
+def event_times(picked: Picked, batch: Batch, occurred: pa.ChunkedArray | None = None) -> Picked:
+    """Return `occurred_at` and `observed_at`, one derived from the other if need be. The former defaults to `ts`."""
+    settings, batch.received, batch.timed = batch.settings, "observed_at" in picked, "ts" in picked
+    if occurred is None:
+        occurred = times(picked["ts" if batch.timed else "observed_at"], settings.time_unit, settings.tz)
+    if not batch.timed:
+        batch.note("no event time in the source: occurred_at is the receive time")
+    if batch.received:
+        return {"occurred_at": occurred, "observed_at": times(picked["observed_at"], settings.time_unit, settings.tz)}
+    batch.note(f"no receive time in the source: observed_at is occurred_at plus {settings.delay_ms} ms (--delay-ms)")
+    return {"occurred_at": occurred, "observed_at": pc.add(occurred, settings.delay_ms * NS_PER_MS)}
 
 
 def are_dates(column: pa.ChunkedArray) -> bool:

@@ -60,7 +60,7 @@ class PreviousImports:
 
     def tables(self, report: Report, columns: list[str]) -> Iterator[pa.Table]:
         """Yield some columns of each file of a source."""
-        for key in sorted(self._files_of(report.kind)[_file_name(report)]):
+        for key in sorted(self._files_of(report.kind)[_stem(report) + ".parquet"]):
             try:
                 yield read_parquet((self._root / key).read_bytes(), self._root / key, columns)
             except (OSError, pa.ArrowException):
@@ -87,13 +87,13 @@ class PreviousImports:
         del self._reports_of(report.kind)[report.path][path]
 
     def _delete_files(self, report: Report, retained: Sequence[str]) -> None:
-        files, name = self._files_of(report.kind), _file_name(report)
+        files, name = self._files_of(report.kind), _stem(report) + ".parquet"
         for key in sorted(files[name] - set(retained)):
             self._store.delete(key)
         files[name] = set(retained)
 
     def _path(self, report: Report) -> Path:
-        return self._root / REPORTS / f"{report.kind}-{source_digest(name_of(report))}.json"
+        return self._root / REPORTS / f"{_stem(report)}.json"
 
     def _reports_of(self, kind: str) -> dict[str, dict[Path, Report]]:
         """Return the reports of a kind of row by the imported file's path."""
@@ -127,8 +127,8 @@ def unmodeled_reports(store: Store) -> Iterator[Report]:
             raise ArchiveError(f"{store.where}: {printable(listed.key)} is not an import report; remove it") from None
 
 
-def _file_name(report: Report) -> str:
-    return f"{report.kind}-{source_digest(name_of(report))}.parquet"
+def _stem(report: Report) -> str:
+    return f"{report.kind}-{source_digest(name_of(report))}"
 
 
 def name_of(report: Report) -> str:

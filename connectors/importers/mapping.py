@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.importers.batch import set_column
+from quorum.connectors.archive.folders import TEXT_KINDS
+from quorum.connectors.importers.batch import Batch, set_column
 from quorum.connectors.importers.raw import ROW
-from quorum.connectors.importers.report import Report, printable
+from quorum.connectors.importers.report import printable
 from quorum.connectors.importers.settings import Settings
 from quorum.connectors.importers.values import strings
 from quorum.schemas.errors import ArchiveError
 
 _TIME = ("ts", "timestamp", "time", "date", "datetime", "open_time", "event_time", "event_ns", "t")
 _RECEIVED = ("observed_at", "recv_ns", "recv_time", "received_at", "local_timestamp")
-_TEXTS = ("tweets", "news")
 _BETWEEN_SYMBOLS = re.compile("[,;|]")
 _KEY = ("key", "instrument", "symbol", "ticker")
 _SYMBOL = tuple(
@@ -101,9 +100,10 @@ REQUIRED = {
     "news": ("ts", "title"),
 }
 Picked = dict[str, pa.ChunkedArray]
+"""Columns of a source under the names of `ALIASES`, and `ROW`. Their values are still those of the source."""
 
 
-def kind_of(path: Path, names: list[str], kind: str, mapping: dict[str, str]) -> str:
+def _kind_of(names: list[str], kind: str, mapping: dict[str, str]) -> str:
     """Return the kind of row, resolving ticks to trades or quotes. Raises ArchiveError if they are neither."""
     if kind != "ticks":
         return kind
@@ -112,21 +112,22 @@ def kind_of(path: Path, names: list[str], kind: str, mapping: dict[str, str]) ->
         bool(known & set(ALIASES["quotes"]["bid"])) and bool(known & set(ALIASES["quotes"]["ask"]))
     )
     if not is_quotes and "update_id" in known and not {"number", "price"} & set(mapping):
-        raise ArchiveError(
-            f"{path}: contains order book changes (update_id and one price per row), which are not ticks"
-        )
+        raise ArchiveError("contains order book changes (update_id and one price per row), which are not ticks")
     return "quotes" if is_quotes else "trades"
 
 
-def pick(path: Path, table: pa.Table, kind: str, mapping: dict[str, str], report: Report) -> Picked:
-    """Return the archive's columns from a file's table. Raises ArchiveError if one is missing."""
+def pick(table: pa.Table, batch: Batch) -> Picked:
+    """Return a file's columns under our names, and set the batch's kind. Raises ArchiveError if one is missing."""
+    mapping = batch.settings.mapping
+    kind = batch.report.kind = _kind_of(table.column_names, batch.settings.kind, mapping)
+    batch.used.add("mapping")
     aliases = ALIASES[kind] | {CLOCK: (), "symbol": ()}
     columns = {_plain(name): name for name in reversed(table.column_names)}
     for field, name in mapping.items():
         if field not in aliases:
             raise ArchiveError(f"--map {field}={name}: {kind} have no such column; they have {', '.join(aliases)}")
         if name not in table.column_names:
-            raise ArchiveError(f"--map {field}={name}: {path} has no such column; it has {_list(table)}")
+            raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
     picked = dict(mapping)
     for field, names in aliases.items():
         found = [columns[name] for name in names if name in columns]
@@ -135,13 +136,13 @@ def pick(path: Path, table: pa.Table, kind: str, mapping: dict[str, str], report
     picked |= _date_and_time(table, picked, columns)
     if missing := [field for field in REQUIRED[kind] if field not in picked]:
         raise ArchiveError(
-            f"{path}: {kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
+            f"{kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
             f" --map {missing[0]}=COLUMN{'' if picked else ', or all with --columns if the first line is no header'}"
         )
     if "ts" not in picked and "observed_at" not in picked:
-        raise ArchiveError(f"{path}: no time column among {_list(table)}; name it with --map ts=COLUMN")
+        raise ArchiveError(f"no time column among {_list(table)}; name it with --map ts=COLUMN")
     if renamed := [f"{field} from {name}" for field, name in picked.items() if _plain(name) != field]:
-        report.notes.append(f"columns: {printable(', '.join(renamed))} (--map)")
+        batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
     return {ROW: table[ROW]} | {field: table[name] for field, name in picked.items()}
 
 
@@ -163,17 +164,17 @@ def _matches(column: pa.ChunkedArray, pattern: str, share: float = 0.5) -> bool:
     return (pc.mean(pc.match_substring_regex(strings(column), pattern)).as_py() or 0) > share
 
 
-def one_row_per_key(table: pa.Table, settings: Settings, report: Report) -> pa.Table:
+def one_row_per_key(table: pa.Table, batch: Batch) -> pa.Table:
     """Repeat each text for every symbol that its row lists, as an array or as in `AAPL,MSFT` and `['AAPL', 'MSFT']`."""
-    name = _symbol_column(table, settings)
-    if settings.kind not in _TEXTS or name not in table.column_names:
+    name = _symbol_column(table, batch.settings)
+    if batch.kind not in TEXT_KINDS or name not in table.column_names:
         return table
     column = table[name]
     if pa.types.is_nested(getattr(column.type, "value_type", column.type)):  # records, which name no symbol
         return table
     listed = [_listed_symbols(value) for value in column.to_pylist()]
     if shared := sum(len(symbols) > 1 for symbols in listed):
-        report.notes.append(f"{shared:,} rows list several symbols, and count once for each")
+        batch.note(f"{shared:,} rows list several symbols, and count once for each")
     repeated = table.take(pa.array([row for row, symbols in enumerate(listed) for _ in symbols], pa.int64()))
     return set_column(repeated, name, pa.array([each for symbols in listed for each in symbols], pa.string()))
 
@@ -187,36 +188,37 @@ def _listed_symbols(value: object) -> list[str | None]:
 def _symbol_column(table: pa.Table, settings: Settings) -> str:
     """Return the name of the column that says which instrument a row is about, or "" if there is none."""
     columns = {_plain(name): name for name in table.column_names}
-    known = (columns[each] for each in (_KEY if settings.kind in _TEXTS else _SYMBOL) if each in columns)
+    known = (columns[each] for each in (_KEY if settings.kind in TEXT_KINDS else _SYMBOL) if each in columns)
     return settings.mapping.get("symbol") or settings.mapping.get("key") or next(known, "")
 
 
-def of_symbol(table: pa.Table, settings: Settings, report: Report) -> tuple[pa.Table, bool]:
-    """Return the rows of the wanted symbols, and whether the file names any. Raises ArchiveError if they would mix."""
-    name = _symbol_column(table, settings)
+def of_symbol(table: pa.Table, batch: Batch) -> pa.Table:
+    """Return the rows of the wanted symbols. Raises ArchiveError if they would mix."""
+    settings, name = batch.settings, _symbol_column(table, batch.settings)
     if name not in table.column_names or pa.types.is_nested(table[name].type):
-        return table, False
+        return table
+    batch.used.add("symbol")
     symbols = pc.utf8_trim_whitespace(strings(table[name]))
     found = sorted(filter(None, pc.unique(symbols).to_pylist()))
     listed = printable(", ".join(found[:MAX_NAMED])) + (" and others" if len(found) > MAX_NAMED else "")
     wanted = [settings.symbol] if settings.symbol in found else settings.symbol.split(",")
-    if settings.symbol == "*" or (settings.kind in _TEXTS and not settings.key and not settings.symbol):
-        return table, True
+    if settings.symbol == "*" or (settings.kind in TEXT_KINDS and not settings.key and not settings.symbol):
+        return table
     if settings.symbol:
         if absent := [each for each in wanted if each not in found]:
             raise ArchiveError(f"has no row of --symbol {absent[0]}; its column {printable(name)} has {listed}")
         kept = table.filter(pc.is_in(symbols, value_set=pa.array(wanted)))
-        report.notes.append(f"{table.num_rows - kept.num_rows:,} rows of other symbols were left out (--symbol)")
-        return kept, True
+        batch.note(f"{table.num_rows - kept.num_rows:,} rows of other symbols were left out (--symbol)")
+        return kept
     if len(found) > 1:
         raise ArchiveError(
             f"its column {printable(name)} has {len(found):,} symbols ({listed}); choose one with --symbol, or use"
             " --symbol '*' if they all mean the same"
         )
     if found:
-        report.symbol = listed
-        report.notes.append(f"the file's own symbol is {listed}")
-    return table, True
+        batch.report.symbol = listed
+        batch.note(f"the file's own symbol is {listed}")
+    return table
 
 
 def _list(table: pa.Table) -> str:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Iterable
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.connectors.archive.columns import Floats, Ints, Mask
 from quorum.connectors.archive.folders import MARKET_KINDS
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.report import Gaps, Outliers, Report, utc
@@ -37,15 +36,11 @@ ROUNDING = 0.001
 SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 OVERNIGHT_MOVE = 0.03
 """How far an open may be from the price that a split implies. A third of that counts for the small splits."""
-Floats = npt.NDArray[np.float64]
-Ints = npt.NDArray[np.int64]
 
 
-def measure(batch: Batch, table: pa.Table) -> None:
-    """Add the statistics of a batch to its report. The table must not be empty, and market rows must have one
-    instrument.
-    """
-    report = batch.report
+def measure(batch: Batch) -> None:
+    """Add the statistics of a batch to its report. It must not be empty."""
+    report, table = batch.report, batch.table
     report.keys = sorted(pc.unique(table["key"]).to_pylist())
     at: Ints = table["observed_at"].to_numpy()
     report.first, report.last = utc(at[0]), utc(at[-1])
@@ -61,18 +56,16 @@ def measure(batch: Batch, table: pa.Table) -> None:
         if {"adjusted_close", "split"}.isdisjoint(table.column_names):  # otherwise the file shows them itself
             _note_splits(report, table)
         _note_skipped_bars(report, table)
-    names = PRICED[batch.kind]
-    columns = {name: table[name].to_numpy() for name in names}
-    report.gaps, report.outliers = market_measures(batch.kind, columns, at)
+    report.gaps, report.outliers = market_measures(batch.kind, table)
     if not batch.numbered:
         report.gaps = None
 
 
-def note_negative(batch: Batch, table: pa.Table) -> None:
+def note_negative(batch: Batch) -> None:
     """Note the rows with a price below zero, which are about to be dropped although they may be real."""
     name = {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind)
-    if name and (below := table[name].to_numpy() < 0).any():
-        at = table["observed_at"].to_numpy()[below]
+    if name and (below := batch.table[name].to_numpy() < 0).any():
+        at = batch.table["observed_at"].to_numpy()[below]
         batch.report.unmodeled["negative prices"] = at[np.unique(at // NS_PER_DAY, return_index=True)[1]].tolist()
 
 
@@ -117,21 +110,21 @@ def _note_skipped_bars(report: Report, table: pa.Table) -> None:
         report.notes.append(f"{len(at):,} bars overlap the one before so far that a book skips them (--interval)")
 
 
-def market_measures(kind: str, columns: Mapping[str, Any], at_ns: Ints) -> tuple[Gaps | None, Outliers | None]:
-    """Return the gaps and outliers of one instrument's rows, sorted by `at_ns`. `columns` contains those named in
-    `PRICED`.
+def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers | None]:
+    """Return the gaps and outliers of one instrument's sorted rows, which have `observed_at` and the columns `PRICED`.
 
     Gaps are counted for bars, and for trades whose numbers mostly increase by one.
     """
-    number = columns.get("number", np.empty(0, np.int64))
+    columns = {name: table[name].to_numpy() for name in PRICED[kind]}
+    number, at_ns = columns["number"], table["observed_at"].to_numpy()
     if kind == "bars":
         interval_ns = int(columns["interval_ns"][0])
         places = _places(number, interval_ns)
-        found = gaps(places, at_ns, f"bars of {interval_ns / NS_PER_S:g} s")
+        found = gaps([(places, at_ns)], f"bars of {interval_ns / NS_PER_S:g} s")
         return found, outliers(columns["close"], at_ns, np.diff(places) == 1)
     if kind == "trades":
         counted = len(number) > 1 and np.median(np.diff(number)) == 1
-        found_ids = gaps(number, at_ns, "trade ids") if counted else None
+        found_ids = gaps([(number, at_ns)], "trade ids") if counted else None
         return found_ids, outliers(columns["price"], at_ns, None)
     return None, outliers((columns["bid"] + columns["ask"]) / 2, at_ns, None)
 
@@ -148,59 +141,25 @@ def _places(opened: Ints, interval_ns: int) -> Ints:
     return places // 7 * len(open_days) + np.searchsorted(open_days, places % 7)
 
 
-class GapCounter:
-    """Counts what is missing from a sequence that should increase by one. The sequence is given in parts."""
+def gaps(parts: Iterable[tuple[Ints, Ints]], unit: str) -> Gaps:
+    """Count what is missing from a sequence that should increase by one. `unit` names what is counted.
 
-    def __init__(self, unit: str) -> None:
-        """`unit` names what is counted."""
-        self._unit = unit
-        self._holes = self._missing = self._longest = 0
-        self._longest_at = 0
-        self._last: tuple[int, int] | None = None
-
-    def expect(self, first: int, at_ns: int) -> None:
-        """Set the expected first number. Numbers missing before the first actual one count as a gap at `at_ns`."""
-        self._last = (first - 1, at_ns)
-
-    def add(self, numbers: Ints, at_ns: Ints) -> None:
-        """Add the next numbers, in any order, with the time in ns at which each was seen."""
-        order = np.argsort(numbers, kind="stable")
-        if self._last:
-            order = order[numbers[order] > self._last[0]]
-        numbers, at_ns = numbers[order], at_ns[order]
-        if not len(numbers):
-            return
-        if self._last:
-            numbers = np.concatenate(([self._last[0]], numbers))
-            at_ns = np.concatenate(([self._last[1]], at_ns))
+    Each part has the next numbers, in any order, and the time in ns at which each was seen.
+    """
+    holes = total = longest = longest_at = 0
+    numbers = at_ns = np.empty(0, np.int64)
+    for new, seen_at in parts:
+        order = np.argsort(new, kind="stable")
+        order = order[new[order] > numbers[-1]] if len(numbers) else order
+        numbers, at_ns = np.append(numbers[-1:], new[order]), np.append(at_ns[-1:], seen_at[order])
         missing = np.maximum(np.diff(numbers) - 1, 0)
-        self._last = int(numbers[-1]), int(at_ns[-1])
-        if not missing.any():
-            return
-        self._holes += int(np.count_nonzero(missing))
-        self._missing += int(missing.sum())
-        longest = int(np.argmax(missing))
-        if missing[longest] > self._longest:
-            self._longest, self._longest_at = int(missing[longest]), int(at_ns[longest])
-
-    def end(self, next_: int) -> None:
-        """Set the number expected after the last one, so that missing ones before it count as a gap."""
-        self.add(np.array([next_]), np.zeros(1, np.int64))
-
-    def gaps(self) -> Gaps:
-        """Return the total."""
-        at = utc(self._longest_at) if self._holes else ""
-        return Gaps(self._unit, self._holes, self._missing, self._longest, at)
+        holes, total = holes + int(np.count_nonzero(missing)), total + int(missing.sum())
+        if missing.max(initial=0) > longest:
+            longest, longest_at = int(missing.max()), int(at_ns[np.argmax(missing)])
+    return Gaps(unit, holes, total, longest, utc(longest_at) if holes else "")
 
 
-def gaps(numbers: Ints, at_ns: Ints, unit: str) -> Gaps:
-    """Count the gaps in a complete sequence of numbers."""
-    counter = GapCounter(unit)
-    counter.add(numbers, at_ns)
-    return counter.gaps()
-
-
-def outliers(price: Floats, at: Ints, adjacent: npt.NDArray[np.bool_] | None) -> Outliers | None:
+def outliers(price: Floats, at: Ints, adjacent: Mask | None) -> Outliers | None:
     """Count unusual moves between successive prices; if `adjacent` is given, only where it is true."""
     moves = np.diff(price) / price[:-1]
     if adjacent is not None:

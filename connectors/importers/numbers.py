@@ -11,8 +11,8 @@ from collections.abc import Mapping
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.importers.report import Report, printable
-from quorum.connectors.importers.settings import Settings
+from quorum.connectors.importers.batch import Batch
+from quorum.connectors.importers.report import printable
 from quorum.connectors.importers.values import floats, is_text
 from quorum.schemas.errors import ArchiveError
 
@@ -21,24 +21,22 @@ _GROUPING = {".": ",", ",": "."}
 _EXPONENTS = {"K": "e3", "M": "e6", "B": "e9"}
 
 
-def numbers(
-    columns: Mapping[str, pa.ChunkedArray], settings: Settings, report: Report, used: set[str]
-) -> dict[str, pa.ChunkedArray]:
+def numbers(columns: Mapping[str, pa.ChunkedArray], batch: Batch) -> dict[str, pa.ChunkedArray]:
     """Convert a file's columns to floats; unreadable values become null. Raises ArchiveError if they are ambiguous."""
     read = {name: floats(column) for name, column in columns.items()}
     texts = {name: column for name, column in columns.items() if is_text(column.type)}
-    if not settings.decimal and all(read[name].null_count == column.null_count for name, column in texts.items()):
+    if not batch.settings.decimal and all(read[name].null_count == column.null_count for name, column in texts.items()):
         return read
     texts = {name: _bare(column) for name, column in texts.items()}
     everything = pa.chunked_array([chunk for column in texts.values() for chunk in column.chunks], pa.string())
-    mark = settings.decimal or _decimal_mark(everything)
+    mark = batch.settings.decimal or _decimal_mark(everything)
     if pc.any(pc.match_substring_regex(everything, "[.,]")).as_py():
-        used.add("decimal")
+        batch.used.add("decimal")
     formatted = {name: _with_mark(column, mark) for name, column in texts.items()}
     if mark == ".":
         formatted = {name: pc.coalesce(read[name], column) for name, column in formatted.items()}
     if mark != "." or any(column.null_count < read[name].null_count for name, column in formatted.items()):
-        report.notes.append(f"formatted numbers: {mark!r} is the decimal mark; currency signs and grouping are ignored")
+        batch.note(f"formatted numbers: {mark!r} is the decimal mark; currency signs and grouping are ignored")
     return read | formatted
 
 

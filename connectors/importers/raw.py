@@ -8,10 +8,11 @@ from __future__ import annotations
 import csv
 import io
 import re
-from codecs import getincrementaldecoder
+from codecs import BOM_UTF8, getincrementaldecoder
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -35,7 +36,7 @@ NO_ROWS = pa.table({ROW: pa.array([], pa.int64())})
 """Table of an empty file."""
 Progress = Callable[[int], None]
 """Called with the number of bytes read since the last call."""
-_SEPARATORS = ",;\t|"
+SEPARATORS = ",;\t|"
 _MAX_HEADER_BYTES = 1 << 20
 _LINE_END = re.compile(r"[\r\n]")
 _QUOTED = re.compile(r'"[^"]*"')
@@ -95,6 +96,11 @@ def _parquet(path: Path, progress: Progress) -> pa.Table:
             table = table.set_column(place, field.name, table[place].cast(field.type.value_type))
         elif pa.types.is_string_view(field.type):
             table = table.set_column(place, field.name, table[place].cast(pa.string()))
+    return with_positions(table)
+
+
+def with_positions(table: pa.Table) -> pa.Table:
+    """Return a table with the column `ROW`."""
     return table.append_column(ROW, pa.array(np.arange(1, table.num_rows + 1)))
 
 
@@ -108,7 +114,7 @@ def _csv(path: Path, columns: tuple[str, ...], report: Report, progress: Progres
     header = _LINE_END.split(header)[0]
     if not header:
         raise ArchiveError(f"{path}: its first line is empty; remove it, or name the columns with --columns")
-    separator = max(_SEPARATORS, key=_QUOTED.sub("", header).count)
+    separator = max(SEPARATORS, key=_QUOTED.sub("", header).count)
     names = list(columns) or [name.strip() for name in next(csv.reader([header], delimiter=separator))]
     _require_distinct(path, [*names, ROW], "" if columns else ", or use --columns if the first line is no header")
     skipped: list[int] = []
@@ -183,38 +189,32 @@ def record_table(records: Sequence[dict[str, Any]], rows: Sequence[int]) -> pa.T
 
 def _records(path: Path, report: Report, progress: Progress) -> Iterator[tuple[int, Any]]:
     """Yield the values of a file of lines or of a single JSON array."""
-    decode = msgspec.json.Decoder().decode
     with open_bytes(path, progress) as file:
-        for row, line in enumerate(_lines_or_all(file, path), 1):
-            text = line.removeprefix(b"\xef\xbb\xbf") if row == 1 else line
+        first = file.readline(MAX_LINE_BYTES).removeprefix(BOM_UTF8)
+        if first.lstrip().startswith(b"[") and try_decode(first) is None:  # the array goes on
             try:
-                value = decode(text) if text.strip() else None
-            except codec.UNREADABLE:
-                if row == 1 and text.lstrip().startswith(b"["):
-                    yield from enumerate(_json_array(path, text + file.read()), 1)
-                    return
-                report.drop("not valid JSON", 1, f"row {row}: {line.decode('utf-8', 'replace')}")
-                continue
+                yield from enumerate(msgspec.json.decode(first + file.read(), type=list), 1)
+            except codec.UNREADABLE as error:
+                raise ArchiveError(
+                    f"{path}: is neither JSON lines nor one JSON array: {printable(str(error))}"
+                ) from None
+            return
+        for row, line in enumerate(chain([first], lines(file, path)), 1):
+            value = try_decode(line)
             if row == 1 and isinstance(value, list) and all(isinstance(each, dict | list) for each in value):
                 yield from enumerate(value, 1)
-            elif text.strip():
+            elif value is not None:
                 yield row, value
+            elif line.strip():
+                report.drop("not valid JSON", 1, f"row {row}: {line.decode('utf-8', 'replace')}")
 
 
-def _lines_or_all(file: BinaryIO, path: Path) -> Iterator[bytes]:
-    """Yield the lines of a file, or its whole content if it is a JSON array on one line."""
-    first = file.readline(MAX_LINE_BYTES)
-    is_cut = len(first) == MAX_LINE_BYTES and not first.endswith(b"\n")
-    yield first + file.read() if is_cut and first.removeprefix(b"\xef\xbb\xbf").lstrip().startswith(b"[") else first
-    yield from lines(file, path)
-
-
-def _json_array(path: Path, data: bytes) -> list[Any]:
+def try_decode(data: bytes | msgspec.Raw, shape: Any = Any) -> Any:  # noqa: ANN401 - a value of that shape
+    """Decode JSON. Returns None if the data is not valid JSON or has another shape."""
     try:
-        values = msgspec.json.decode(data)
-    except codec.UNREADABLE as error:
-        raise ArchiveError(f"{path}: is neither JSON lines nor one JSON array: {printable(str(error))}") from None
-    return list(values)
+        return msgspec.json.decode(data, type=shape)
+    except codec.UNREADABLE:
+        return None
 
 
 def _array(values: list[Any]) -> pa.Array:

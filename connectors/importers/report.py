@@ -53,9 +53,9 @@ class Report(msgspec.Struct, kw_only=True):
     """Result for one kind of row from one source."""
 
     source: str
-    path: str
+    path: str = ""
     """Relative to the archive. An import from the same path replaces this one."""
-    source_sha256: str
+    source_sha256: str = ""
     kind: str
     keys: list[str] = []
     symbol: str = ""
@@ -82,6 +82,10 @@ class Report(msgspec.Struct, kw_only=True):
     unmodeled: dict[Unmodeled, list[int]] = {}
     """When the source shows something that the archive cannot hold, in ns. A replay adds it to its caveats."""
     files: int = 0
+
+    def sibling(self, source: str) -> Report:
+        """Return an empty report for another source in the same file."""
+        return Report(source=source, path=self.path, source_sha256=self.source_sha256, kind=self.kind)
 
     def drop(self, reason: str, rows: int, example: str) -> None:
         """Count dropped rows. The first example of each reason is kept, truncated and made printable."""

@@ -5,21 +5,22 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator, Sequence
-from hashlib import file_digest
 from pathlib import Path
 
 import pyarrow as pa
+from msgspec.structs import replace
 
-from quorum.connectors.archive.folders import TOPIC_FOLDERS, write
-from quorum.connectors.files.plain import is_inside
+from quorum.connectors.archive.folders import TEXT_KINDS, TOPIC_FOLDERS, write
+from quorum.connectors.files.plain import file_sha256, is_inside
 from quorum.connectors.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
 from quorum.connectors.importers.binance import is_recording, read_binance
+from quorum.connectors.importers.clocks import with_times
 from quorum.connectors.importers.earlier import PreviousImports, name_of
 from quorum.connectors.importers.examine import examine
 from quorum.connectors.importers.lean import is_lean, read_lean
-from quorum.connectors.importers.mapping import of_symbol, one_row_per_key
+from quorum.connectors.importers.mapping import of_symbol, one_row_per_key, pick
 from quorum.connectors.importers.market import market_batch
-from quorum.connectors.importers.raw import ROW, Progress, read_raw
+from quorum.connectors.importers.raw import ROW, UNREADABLE, Progress, read_raw
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.importers.settings import Settings, check_options
 from quorum.connectors.importers.texts import text_batch
@@ -69,19 +70,17 @@ def import_files(
     previous, skew_ms = PreviousImports(root), _skew_ms(paths, root, settings)
 
     def examined(path: Path, advance: Progress) -> list[tuple[Batch, pa.Table]]:
-        return [(batch, examine(shifted(batch, skew_ms), settings)) for batch in _read(path, root, settings, advance)]
+        return [(batch, examine(shifted(batch, skew_ms))) for batch in _read(path, root, settings, advance)]
 
     vetting, last = Vetting(settings, previous), []
     for path in paths:
-        for batch, table in (last := examined(path, progress(path))):
-            vetting.add(batch, table)
+        for batch, _ in (last := examined(path, progress(path))):
+            vetting.add(batch)
     vetting.finish()
     for path in paths:
         sources = last if len(paths) == 1 else examined(path, lambda _: None)
         if not sources:
-            yield Report(
-                source=path.name, path=_relative_path(root, path), source_sha256=_sha256(path), kind=settings.kind
-            )
+            yield _new_report(path, root, settings)
         for batch, table in sources:
             if not dry and table.num_rows:
                 _store(root, previous, batch.report, table)
@@ -97,20 +96,22 @@ def _skew_ms(paths: Sequence[Path], root: Path, settings: Settings) -> int:
         return settings.clock_skew_ms
     if settings.kind != "ticks":
         return 0
-    received = [path for path in paths if _form(path, settings) != "lean"]
+    received = [path for path in paths if _format_of(path, settings) != "lean"]
     batches = (batch for path in received for batch in _read(path, root, settings, lambda _: None))
     return clock_skew_ms([latencies_ns(batch) for batch in batches])
 
 
+def _new_report(path: Path, root: Path, settings: Settings) -> Report:
+    place = Path(os.path.relpath(path, root)).as_posix()
+    return Report(source=path.name, path=place, source_sha256=file_sha256(path, ArchiveError), kind=settings.kind)
+
+
 def _read(path: Path, root: Path, settings: Settings, progress: Progress) -> Iterator[Batch]:
-    report = Report(
-        source=path.name,
-        path=_relative_path(root, path),
-        source_sha256=_sha256(path),
-        kind=settings.kind,
-    )
+    """Yield the batches of a file. Raises ArchiveError, which names the file."""
+    _, read = FORMATS[_format_of(path, settings)]
+    named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
     try:
-        for batch in _batches(path, settings, report, progress):
+        for batch in read(path, named, _new_report(path, root, settings), progress):
             _require_kind(batch, settings)
             batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
             yield batch
@@ -118,12 +119,10 @@ def _read(path: Path, root: Path, settings: Settings, progress: Progress) -> Ite
         if str(path) in str(error):
             raise
         raise ArchiveError(f"{path}: {error}") from None
+    except UNREADABLE as error:
+        raise ArchiveError(f"{path}: cannot be read: {printable(str(error))}") from None
     except pa.ArrowException as error:
         raise ArchiveError(f"{path}: a column has an unsupported type: {printable(str(error))}") from None
-
-
-def _relative_path(root: Path, path: Path) -> str:
-    return Path(os.path.relpath(path, root)).as_posix()
 
 
 def _require_kind(batch: Batch, settings: Settings) -> None:
@@ -132,37 +131,29 @@ def _require_kind(batch: Batch, settings: Settings) -> None:
         raise ArchiveError(f"contains {batch.kind}, not {settings.kind}; import them as {topic}")
 
 
-def _batches(path: Path, settings: Settings, report: Report, progress: Progress) -> Iterator[Batch]:
-    form = _form(path, settings)
-    if form == "lean":
-        yield from read_lean(path, settings, report, progress)
-    elif form == "binance-ws":
-        yield from read_binance(path, settings, report, progress)
-    else:
-        make = market_batch if settings.kind in ("bars", "ticks", "funding") else text_batch
-        table = read_raw(path, settings.columns, report, progress)
-        if table.num_rows or report.dropped:
-            table, has_symbols = of_symbol(one_row_per_key(table, settings, report), settings, report)
-            batch = make(path, table, settings, report)
-            batch.used |= {"symbol"} if has_symbols else set()
-            batch.used |= {"columns"} if set(table.column_names) <= {*settings.columns, ROW} else set()
-            yield batch
+def _read_plain(path: Path, settings: Settings, report: Report, progress: Progress) -> Iterator[Batch]:
+    table = read_raw(path, settings.columns, report, progress)
+    if table.num_rows or report.dropped:
+        batch = Batch(
+            settings, report, used={"columns"} if {*table.column_names} <= {*settings.columns, ROW} else set()
+        )
+        picked = with_times(pick(of_symbol(one_row_per_key(table, batch), batch), batch), batch)
+        yield text_batch(picked, batch) if settings.kind in TEXT_KINDS else market_batch(picked, batch)
 
 
-def _form(path: Path, settings: Settings) -> str:
+FORMATS: dict[str, tuple[Callable[[Path], bool], Callable[[Path, Settings, Report, Progress], Iterator[Batch]]]] = {
+    "lean": (is_lean, read_lean),
+    "binance-ws": (is_recording, read_binance),
+    "plain": (lambda _: True, _read_plain),
+}
+"""How each format is recognized and read; the first that recognizes a file reads it. A reader only finds the columns,
+and `market_batch` or `text_batch` converts them."""
+
+
+def _format_of(path: Path, settings: Settings) -> str:
     if settings.form != "auto":
         return settings.form
-    if path.suffix == ".zip" and is_lean(path):
-        return "lean"
-    return "binance-ws" if is_recording(path) else "plain"
-
-
-def _sha256(path: Path) -> str:
-    try:
-        with path.open("rb") as file:
-            return file_digest(file, "sha256").hexdigest()
-    except OSError as error:
-        raise ArchiveError(f"{path}: cannot be read: {error.strerror}") from None
+    return next(name for name, (recognizes, _) in FORMATS.items() if recognizes(path))
 
 
 def _store(root: Path, previous: PreviousImports, report: Report, table: object) -> None:

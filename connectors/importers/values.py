@@ -127,9 +127,7 @@ def _iso(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
 def _parsed(column: pa.ChunkedArray, kind: pa.TimestampType) -> pa.ChunkedArray:
     try:
         return pc.cast(column, kind)
-    except (
-        pa.ArrowInvalid
-    ):  # one invalid date, such as 30 February, fails the whole column, so parse the rows one by one
+    except pa.ArrowInvalid:  # one invalid date, such as 30 February, fails the whole column
         found = pa.array([_moment(text, kind) for text in column.to_pylist()], pa.int64())
         return pa.chunked_array([found.cast(kind)])
 

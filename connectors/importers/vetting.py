@@ -8,10 +8,10 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
+from quorum.connectors.archive.columns import Floats, Ints
 from quorum.connectors.archive.folders import TEXT_KINDS
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.earlier import PreviousImports
-from quorum.connectors.importers.measures import Floats, Ints
 from quorum.connectors.importers.report import CONFLICT, Report, printable, utc
 from quorum.connectors.importers.settings import Settings, check_used
 from quorum.schemas.currencies import currency_of, is_same_money
@@ -42,9 +42,9 @@ class Vetting:
         self._closes: dict[str, list[_Closes]] = defaultdict(list)
         self._bars: list[tuple[Report, _Closes]] = []
 
-    def add(self, batch: Batch, table: pa.Table) -> None:
-        """Check a source, whose valid rows are `table`."""
-        report = batch.report
+    def add(self, batch: Batch) -> None:
+        """Check a source that has been examined."""
+        report, table = batch.report, batch.table
         self._used = batch.used | (self._used or set())
         self._check_losses(report)
         if report.symbol and len(report.keys) == 1 and not self._settings.symbol:
@@ -113,7 +113,7 @@ def _check_same(report: Report, own: _Closes, other: _Closes) -> None:
 
 def _mixed(report: Report, how: str, otherwise: str = "") -> ArchiveError:
     remedy = "--instrument '{file}/USD@venue' names each after its file"
-    if report.kind in ("tweets", "news"):
+    if report.kind in TEXT_KINDS:
         remedy = "leave out --key"
     return ArchiveError(
         f"{printable(f'{report.source} {how}')}, and both would be stored as {report.keys[0]}; nothing was written, so"

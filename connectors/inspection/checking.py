@@ -7,42 +7,29 @@ at about 40 bytes each.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.folders import MARKET_KINDS
-from quorum.connectors.archive.held import ArchiveFile, archive_files, read_columns
+from quorum.connectors.archive.held import ArchiveFile, Series, archive_files, read_columns, read_series
 from quorum.connectors.backfill.state import FOLDER as BACKFILLS
-from quorum.connectors.importers.batch import clock_skew_ms
+from quorum.connectors.importers.batch import TIMES, clock_skew_ms
 from quorum.connectors.importers.earlier import REPORTS
 from quorum.connectors.importers.measures import PRICED, market_measures
+from quorum.connectors.importers.raw import Progress, try_decode
 from quorum.connectors.importers.report import Gaps, Outliers, printable, utc
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 
-Ints = npt.NDArray[np.int64]
-TIMES = ("occurred_at", "observed_at")
-Progress = Callable[[int], None]
-"""Called with the number of bytes processed since the last call."""
-
-
-class Series(NamedTuple):
-    """The rows of one source for one instrument or subject."""
-
-    key: str
-    kind: str
-    interval_ns: int
-    """Length of bars; 0 for other kinds."""
-    source: str
+Source = tuple[str, pa.Table]
+"""The name of a source, and its rows of one series."""
 
 
 class SeriesFound(msgspec.Struct, kw_only=True):
@@ -138,14 +125,16 @@ def check_archive(store: Store, progress: Progress = lambda _: None) -> Found:
         for key in keys:
             by_key[file.kind, key].append(file)
     for (kind, key), files in sorted(by_key.items()):
-        tables = dict(_series(store, kind, key, files))
-        together = list(_together(tables)) if kind in MARKET_KINDS else []
-        found.together += together
-        for series, table in tables.items():
-            found.series.append(_measured(series, table, names))
-            if any(each.interval_ns == series.interval_ns for each in together):
-                found.series[-1].gaps = None
-        found.overlaps += _overlaps(tables, names)
+        for series, tables in _read(store, key, files).items():
+            sources = [(names.get((kind, digest), digest), table) for digest, table in tables.items()]
+            gaps = _gaps_together(kind, list(tables.values())) if kind in MARKET_KINDS and len(tables) > 1 else None
+            about: dict[str, Any] = {"key": printable(key), "kind": kind, "interval_ns": series.interval_ns}
+            if gaps:
+                found.together.append(Together(**about, sources=len(tables), gaps=gaps))
+            for source, table in sources:
+                found.series.append(_measured(about, source, table))
+                found.series[-1].gaps = None if gaps else found.series[-1].gaps
+            found.overlaps += filter(None, (_overlap(series, *pair) for pair in _pairs(kind, sources)))
         progress(sum(shares[file.key] for file in files))
     return found
 
@@ -156,14 +145,9 @@ def source_names(store: Store) -> dict[tuple[str, str], str]:
     for folder in (REPORTS, BACKFILLS):
         for listed in store.list(f"{folder}/"):
             kind, _, digest = listed.key.rpartition("/")[2].removesuffix(".json").partition("-")
-            try:
-                report = msgspec.json.decode(store.get(listed.key) or b"", type=dict[str, Any])
-            except UNREADABLE:
-                continue
-            exchange = report.get("exchange")
-            names[kind, digest] = printable(
-                f"backfill of {exchange}" if exchange else str(report.get("source", digest))
-            )
+            report = try_decode(store.get(listed.key) or b"", dict[str, Any]) or {}
+            name = f"backfill of {report['exchange']}" if report.get("exchange") else report.get("source", digest)
+            names[kind, digest] = printable(str(name))
     return names
 
 
@@ -183,101 +167,71 @@ def _keys(store: Store, file: ArchiveFile, found: Found) -> list[str]:
     return sorted(pc.unique(table["key"]).to_pylist())
 
 
-def _series(store: Store, kind: str, key: str, files: Iterable[ArchiveFile]) -> Iterator[tuple[Series, pa.Table]]:
-    """Yield the rows of an instrument by source and bar length, sorted by time of observation."""
-    names = ("key", *TIMES, *(PRICED[kind] if kind in MARKET_KINDS else ("id",)))
-    parts: dict[Series, list[pa.Table]] = defaultdict(list)
+def _read(store: Store, key: str, files: Iterable[ArchiveFile]) -> dict[Series, dict[str, pa.Table]]:
+    """Return the rows of a key by series and source, sorted by time of observation."""
+    parts: dict[Series, dict[str, list[pa.Table]]] = defaultdict(lambda: defaultdict(list))
     for file in files:
-        table = read_columns(store, file, names)
-        table = table.filter(pc.equal(table["key"], key)).drop_columns("key")
-        for interval_ns in pc.unique(table["interval_ns"]).to_pylist() if kind == "bars" else [0]:
-            rows = table.filter(pc.equal(table["interval_ns"], interval_ns)) if interval_ns else table
-            parts[Series(key, kind, interval_ns, file.source)].append(rows)
-    for series, tables in parts.items():
-        yield series, pa.concat_tables(tables).sort_by("observed_at")
+        for series, table in read_series(store, file, (*TIMES, *PRICED.get(file.kind, ["id"])), key):
+            parts[series][file.source].append(table)
+    return {
+        series: {source: pa.concat_tables(tables).sort_by("observed_at") for source, tables in sources.items()}
+        for series, sources in parts.items()
+    }
 
 
-def _measured(series: Series, table: pa.Table, names: Mapping[tuple[str, str], str]) -> SeriesFound:
+def _measured(about: Mapping[str, Any], source: str, table: pa.Table) -> SeriesFound:
     occurred, at = (table[name].to_numpy() for name in TIMES)
-    found = SeriesFound(
-        key=printable(series.key),
-        kind=series.kind,
-        source=names.get((series.kind, series.source), series.source),
-        interval_ns=series.interval_ns,
-        rows=len(at),
-        first=utc(at[0]),
-        last=utc(at[-1]),
-    )
-    found.doubles = len(at) - pc.count_distinct(table[_id(series.kind)]).as_py()
+    found = SeriesFound(**about, source=source, rows=len(at), first=utc(at[0]), last=utc(at[-1]))
+    found.doubles = len(at) - pc.count_distinct(table[_id(found.kind)]).as_py()
     found.early = int(np.count_nonzero(at < occurred))
     try:
         found.clock_skew_ms = clock_skew_ms([at - occurred])
     except ArchiveError as error:
         found.clock_note = str(error).partition(";")[0]
-    if series.kind in MARKET_KINDS:
-        columns = {name: table[name].to_numpy() for name in PRICED[series.kind]}
-        found.gaps, found.outliers = market_measures(series.kind, columns, at)
+    if found.kind in MARKET_KINDS:
+        found.gaps, found.outliers = market_measures(found.kind, table)
     return found
 
 
-def _together(tables: Mapping[Series, pa.Table]) -> Iterator[Together]:
-    """Yield the gaps of an instrument over all its sources, if it has several."""
-    by_length: dict[int, list[pa.Table]] = defaultdict(list)
-    for series, table in tables.items():
-        by_length[series.interval_ns].append(table)
-    for interval_ns, parts in by_length.items():
-        key, kind = next(iter(tables))[:2]
-        combined = pa.concat_tables(parts)
-        _, first = np.unique(combined["number"].to_numpy(), return_index=True)
-        columns = {name: combined[name].to_numpy()[first] for name in PRICED[kind]}
-        gaps, _ = market_measures(kind, columns, combined["observed_at"].to_numpy()[first])
-        if len(parts) > 1 and gaps:
-            yield Together(key=printable(key), kind=kind, interval_ns=interval_ns, sources=len(parts), gaps=gaps)
+def _gaps_together(kind: str, tables: list[pa.Table]) -> Gaps | None:
+    combined = pa.concat_tables(tables)
+    _, first = np.unique(combined["number"].to_numpy(), return_index=True)
+    return market_measures(kind, combined.take(first))[0]
 
 
 def _id(kind: str) -> str:
     return "number" if kind in MARKET_KINDS else "id"
 
 
-def _overlaps(tables: Mapping[Series, pa.Table], names: Mapping[tuple[str, str], str]) -> Iterator[Overlap]:
-    for one, other in _pairs(tables):
-        if one[:3] == other[:3] and (found := _overlap(tables[one], tables[other], one)):
-            a, b = (names.get((each.kind, each.source), each.source) for each in (one, other))
-            found.sources = (a, b)
-            yield found
-
-
-def _pairs(tables: Mapping[Series, pa.Table]) -> Iterator[tuple[Series, Series]]:
+def _pairs(kind: str, sources: list[Source]) -> Iterator[tuple[Source, Source]]:
     """Yield pairs of sources whose ids can overlap. Thousands of consecutive sources have no such pair."""
-    ends = [(pc.min_max(table[_id(series.kind)]).as_py(), series) for series, table in tables.items()]
-    ordered = sorted((span["min"], span["max"], series) for span, series in ends)
-    for n, (_, last, one) in enumerate(ordered, 1):
-        for first, _, other in islice(ordered, n, None):
+    ends = sorted((*pc.min_max(table[_id(kind)]).as_py().values(), n) for n, (_, table) in enumerate(sources))
+    for n, (_, last, one) in enumerate(ends, 1):
+        for first, _, other in islice(ends, n, None):
             if first > last:
                 break
-            yield one, other
+            yield sources[one], sources[other]
 
 
-def _overlap(one: pa.Table, other: pa.Table, series: Series) -> Overlap | None:
+def _overlap(series: Series, *sources: Source) -> Overlap | None:
     """Compare rows with the same id: price and time for market data, only time for texts."""
-    ids = [table[_id(series.kind)].to_numpy(zero_copy_only=False) for table in (one, other)]
-    _, one_rows, other_rows = np.intersect1d(*ids, return_indices=True)
-    if not len(one_rows):
+    names, tables = zip(*sources, strict=True)
+    _, *rows = np.intersect1d(*(table[_id(series.kind)].to_numpy() for table in tables), return_indices=True)
+    one, other = (table.take(shared) for table, shared in zip(tables, rows, strict=True))
+    if not one.num_rows:
         return None
-    at: tuple[Ints, Ints] = (one["occurred_at"].to_numpy()[one_rows], other["occurred_at"].to_numpy()[other_rows])
-    difference = np.zeros(len(one_rows))
-    for name in ("close", "price", "bid", "ask"):
-        if name in one.column_names:
-            one_prices, other_prices = one[name].to_numpy()[one_rows], other[name].to_numpy()[other_rows]
-            difference = np.maximum(difference, np.abs(one_prices - other_prices) / np.abs(other_prices))
-    differ = (difference > 0) | (at[0] != at[1])
-    first = int(np.argmax(differ))
+    difference = np.zeros(one.num_rows)
+    for name in {"close", "price", "bid", "ask"}.intersection(one.column_names):
+        prices = other[name].to_numpy()
+        difference = np.maximum(difference, np.abs(one[name].to_numpy() - prices) / np.abs(prices))
+    at = one["occurred_at"].to_numpy()
+    differing = at[(difference > 0) | (at != other["occurred_at"].to_numpy())]
     return Overlap(
         key=printable(series.key),
         kind=series.kind,
-        sources=("", ""),
-        rows=len(one_rows),
-        differing=int(np.count_nonzero(differ)),
+        sources=names,
+        rows=one.num_rows,
+        differing=len(differing),
         largest_pct=float(f"{100 * difference.max():.4g}"),
-        at=utc(at[0][first]) if differ.any() else "",
+        at=utc(differing[0]) if len(differing) else "",
     )

@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from itertools import groupby
 from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
-import pyarrow as pa
-import pyarrow.compute as pc
 
+from quorum.connectors.archive.columns import Floats, Ints
 from quorum.connectors.archive.folders import NS_PER_HOUR
-from quorum.connectors.archive.held import ArchiveFile, archive_files, read_columns
+from quorum.connectors.archive.held import Series, archive_files, read_series
+from quorum.connectors.importers.raw import Progress
 from quorum.connectors.importers.report import printable
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_S
 
-Ints = npt.NDArray[np.int64]
-Floats = npt.NDArray[np.float64]
-Progress = Callable[[int], None]
-"""Called with the number of bytes processed since the last call."""
 CELL_HOURS = (1, 2, 4, 6, 12, 24, 48, 96, 168, 336, 672, 1344, 2688)
 """Possible lengths of a map's cells."""
 
@@ -70,39 +67,22 @@ def series_name(key: str, kind: str, interval_ns: int) -> str:
 
 def coverage(store: Store, progress: Progress = lambda _: None) -> list[Covered]:
     """Count the rows of all files. Raises ArchiveError if there is no archive, or if a file cannot be read."""
-    counts: dict[tuple[str, str, int], dict[int, int]] = defaultdict(dict)
-    for source in _by_source(archive_files(store)):
-        source_counts: dict[tuple[str, str, int], dict[int, int]] = defaultdict(lambda: defaultdict(int))
-        for file in source:
-            for series, hours in _hours(store, file):
-                for hour, rows in zip(*np.unique(hours, return_counts=True), strict=True):
-                    source_counts[series][int(hour)] += int(rows)
+    counts: dict[Series, Counter[int]] = defaultdict(Counter)
+    for (kind, _), files in groupby(archive_files(store), key=lambda file: (file.kind, file.source)):
+        of_source: dict[Series, Counter[int]] = defaultdict(Counter)
+        time = "number" if kind == "bars" else "observed_at"
+        for file in files:
+            for series, table in read_series(store, file, [time]):
+                hours, rows = np.unique(table[time].to_numpy() // NS_PER_HOUR, return_counts=True)
+                of_source[series].update(dict(zip(hours.tolist(), rows.tolist(), strict=True)))
             progress(file.size)
-        for series, found in source_counts.items():
-            for hour, rows in found.items():
-                counts[series][hour] = max(rows, counts[series].get(hour, 0))
+        for series, found in of_source.items():
+            for hour, count in found.items():
+                counts[series][hour] = max(count, counts[series][hour])
     return [
         Covered(*series, *(np.array(column, np.int64) for column in zip(*sorted(found.items()), strict=True)))
         for series, found in sorted(counts.items())
     ]
-
-
-def _by_source(files: Sequence[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
-    groups: dict[tuple[str, str], list[ArchiveFile]] = defaultdict(list)
-    for file in files:
-        groups[file.kind, file.source].append(file)
-    yield from groups.values()
-
-
-def _hours(store: Store, file: ArchiveFile) -> Iterator[tuple[tuple[str, str, int], Ints]]:
-    is_bars = file.kind == "bars"
-    table = read_columns(store, file, ("key", "number", "interval_ns") if is_bars else ("key", "observed_at"))
-    time = "number" if is_bars else "observed_at"
-    interval = table["interval_ns"] if is_bars else pa.chunked_array([pa.array(np.zeros(table.num_rows, np.int64))])
-    for key in pc.unique(table["key"]).to_pylist():
-        for interval_ns in pc.unique(interval.filter(pc.equal(table["key"], key))).to_pylist():
-            mask = pc.and_(pc.equal(table["key"], key), pc.equal(interval, interval_ns))
-            yield (key, file.kind, interval_ns), table[time].filter(mask).to_numpy() // NS_PER_HOUR
 
 
 def cells(found: Sequence[Covered], max_cells: int, min_hours: int = 1) -> Cells:

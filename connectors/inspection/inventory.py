@@ -12,10 +12,10 @@ from itertools import groupby
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.connectors.archive.columns import Floats, Ints
 from quorum.connectors.archive.folders import MARKET_KINDS, NS_PER_HOUR, TEXT_KINDS
 from quorum.connectors.archive.held import ArchiveFile, archive_files, read_columns
 from quorum.connectors.importers.measures import outliers
@@ -134,14 +134,14 @@ def _market(key: str, kind: str, table: pa.Table) -> Market:
     )
 
 
-def _rare_move_pct(prices: npt.NDArray[np.float64], at: npt.NDArray[np.int64]) -> float:
+def _rare_move_pct(prices: Floats, at: Ints) -> float:
     """Return the size of the moves that occur `RARE_A_YEAR` times a year. There must be at least one move."""
     sizes = np.sort(np.abs(np.diff(prices) / prices[:-1]))
     rare = round(RARE_A_YEAR * float(at[-1] - at[0]) / (365 * NS_PER_DAY))
     return 100 * float(sizes[-min(len(sizes), max(RARE_A_YEAR, rare))])
 
 
-def tick_of(prices: npt.NDArray[np.float64]) -> Decimal:
+def tick_of(prices: Floats) -> Decimal:
     """Return the step of the prices. Without one, return a cent, or about a thousandth of a small price."""
     step, price = step_of(prices), float(np.median(prices))
     if step is not None and float(step) >= FINEST_TICK * price:
@@ -149,7 +149,7 @@ def tick_of(prices: npt.NDArray[np.float64]) -> Decimal:
     return Decimal(1).scaleb(min(-2, math.floor(math.log10(price)) - 3))
 
 
-def step_of(values: npt.NDArray[np.float64]) -> Decimal | None:
+def step_of(values: Floats) -> Decimal | None:
     """Return the largest of 1, 0.1, 0.01 ... of which nearly all values are multiples, or None if there is none."""
     for digits in range(FINEST_DIGITS + 1) if len(values) else ():
         same = np.abs(np.round(values, digits) - values) <= 1e-12 * values
@@ -158,7 +158,7 @@ def step_of(values: npt.NDArray[np.float64]) -> Decimal | None:
     return None
 
 
-def _is_always_open(at: npt.NDArray[np.int64]) -> bool:
+def _is_always_open(at: Ints) -> bool:
     """Return whether a market trades on Saturdays or, if the times span less than a week, at every hour."""
     days = at // NS_PER_DAY
     if days[-1] - days[0] >= 7:  # noqa: PLR2004

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.folders import SCHEMAS, discard, write
+from quorum.connectors.archive.folders import SCHEMAS, write
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError, StoreError
@@ -116,14 +116,6 @@ def test_writing_a_source_again_changes_nothing_and_another_is_added(tmp_path: P
     assert len(listing(tmp_path)) == 2
 
 
-def test_discard_removes_the_outdated_files_of_a_source(tmp_path: Path) -> None:
-    write(tmp_path, "bars", table("bars", [bar(), bar(day=1)]), "a")
-    write(tmp_path, "bars", table("bars", [bar()]), "b")
-    written_keys = write(tmp_path, "bars", table("bars", [bar(day=1)]), "a")
-    assert discard(tmp_path, "bars", "a", keep=written_keys) == 1
-    assert len(listing(tmp_path)) == 2
-
-
 def test_an_interrupted_write_leaves_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     filled: list[Path] = []
 
@@ -139,12 +131,6 @@ def test_an_interrupted_write_leaves_no_files(tmp_path: Path, monkeypatch: pytes
         write(tmp_path, "bars", table("bars", [bar(day=31 * month) for month in range(4)]), "a")
     assert len(filled) == 2
     assert listing(tmp_path) == {}
-
-
-def test_discard_can_be_limited_to_one_folder(tmp_path: Path) -> None:
-    write(tmp_path, "bars", table("bars", [bar(), bar(day=31)]), "a")
-    assert discard(tmp_path, "bars", "a", keep=[], within="year=2017/month=08/") == 1
-    assert [path[:27] for path in listing(tmp_path)] == ["bars/year=2017/month=07/day"]
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.connectors.feeds.kinds import open_feed
-from quorum.connectors.feeds.settings import Kind
+from quorum.connectors.feeds.settings import Kind, open_feed
 from quorum.connectors.keys import key_for
 from quorum.connectors.models import provider_of
 from quorum.schemas.book.book import ModelSettings

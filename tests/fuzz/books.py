@@ -23,8 +23,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.connectors.feeds.kinds import open_feed
-from quorum.connectors.feeds.settings import NewsApiFeed, RssFeed, XFeed, load_feeds
+from quorum.connectors.feeds.settings import NewsApiFeed, RssFeed, XFeed, load_feeds, open_feed
 from quorum.connectors.keys import BINDINGS
 from quorum.connectors.models.keys import address_of
 from quorum.schemas.book.book import Book

@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.connectors.backfill import venue as venue_module
-from quorum.connectors.backfill.run import CALLS
+from quorum.connectors.backfill.venue import CALLS
 from quorum.connectors.importers.settings import Settings
 from quorum.connectors.inspection.checking import check_archive
 from quorum.connectors.inspection.coverage import coverage

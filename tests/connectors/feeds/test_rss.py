@@ -229,8 +229,8 @@ def test_reads_at_most_1000_entries() -> None:
 @pytest.mark.parametrize(
     ("answer", "message", "wait_s"),
     [
-        (lambda: web.Response(status=401), "access denied (HTTP 401); set authorization_env", 300),
-        (lambda: web.Response(status=403), "access denied (HTTP 403)", 300),
+        (lambda: web.Response(status=401), "denied access (401); set authorization_env", 300),
+        (lambda: web.Response(status=403), "denied access (403)", 300),
         (lambda: web.Response(status=404), "returned HTTP 404; check `url`", 300),
         (lambda: web.Response(status=410), "returned HTTP 410; the feed was removed for good", 300),
         (lambda: web.Response(status=429, headers={"Retry-After": "99"}), "returned HTTP 429", 99),

@@ -11,10 +11,9 @@ from aiohttp import web
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.feeds.http import Service
-from quorum.connectors.feeds.kinds import open_feed
-from quorum.connectors.feeds.settings import load_feeds
-from quorum.connectors.feeds.texts import Keys, TextPublisher, iso, iso_ns, news, plain_text
+from quorum.connectors.feeds.http import HttpFeed
+from quorum.connectors.feeds.settings import load_feeds, open_feed
+from quorum.connectors.feeds.texts import Keys, TextPublisher, iso, iso_ns, plain_text, text_event
 from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
@@ -111,7 +110,7 @@ def test_parses_iso_timestamps(text: str, at: int | None) -> None:
 def test_fields_are_truncated_to_the_limits_of_the_event() -> None:
     sink = RecordingSink()
     long = "bitcoin " * 5_000
-    event = news(sink, id="i" * 900, source="s\n" * 900, published_at=None, title=long, text=long, url=long)
+    event = text_event(NewsPublished, sink, None, id="i" * 900, source="s\n" * 900, title=long, text=long, url=long)
     TextPublisher(NewsPublished, {"BTC": ("bitcoin",)}).publish(sink, event)
     (published,) = sink.events
     assert [len(part) for part in (published.id, published.source, published.title, published.text, published.url)] == [
@@ -125,7 +124,7 @@ def test_fields_are_truncated_to_the_limits_of_the_event() -> None:
 
 def test_news_with_a_blank_title_is_skipped_and_counted() -> None:
     sink = RecordingSink()
-    event = news(sink, id="1", source="s", published_at=None, title=" \x00", text="bitcoin", url="")
+    event = text_event(NewsPublished, sink, None, id="1", source="s", title=" \x00", text="bitcoin", url="")
     assert TextPublisher(NewsPublished, {"BTC": ("bitcoin",)}).publish(sink, event) == 0
     assert sink.skipped == {"says nothing": 1}
 
@@ -150,7 +149,14 @@ def test_reads_the_retry_delay_from_the_response_headers(headers: dict[str, str]
 
 
 def test_service_errors_are_printable_and_hide_secrets() -> None:
-    service = Service("x", "https://ann:pa55@e.org:8443/feed?key=k3y", "t0ken")
+    service = HttpFeed(
+        "x",
+        "https://ann:pa55@e.org:8443/feed?key=k3y",
+        TextPublisher(NewsPublished, {}),
+        secret="t0ken",
+        headers={},
+        if_denied="",
+    )
     error = service.error("it says\x1b[31m t0ken, pa55 and key=k3y")
     assert str(error) == "feed x: https://e.org:8443/feed: it says\\x1b[31m (hidden), (hidden) and (hidden)"
 

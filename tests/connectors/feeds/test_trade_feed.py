@@ -150,7 +150,7 @@ def test_an_unreadable_trade_is_reported_and_fetched_again() -> None:
 def test_a_gap_longer_than_backfill_s_is_reported_and_not_filled() -> None:
     venue, collector = Venue(BY_TIME), Collector(T0_MS + 2 * 3_600_000)
     trade_feed = trade_feed_of(venue, collector, 1)
-    assert not trade_feed.has_position
+    assert trade_feed._number is None
     asyncio.run(trade_feed.process([trade(900)]))
     assert collector.numbers == [900]
     assert venue.asked == []
@@ -183,7 +183,7 @@ def test_does_not_resume_from_a_trade_id_of_another_format() -> None:
     collector = Collector()
     trade_feed = TradeFeed(Venue(BY_TIME), "BTC/USDT", KEY, collector.sink, BY_TIME)
     trade_feed.resume(Newest(collector.at_ns, "a-trade"), NS_PER_S)
-    assert not trade_feed.has_position
+    assert trade_feed._number is None
     assert len(collector.refused) == 1
 
 

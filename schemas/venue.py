@@ -15,9 +15,11 @@ import msgspec
 from quorum.schemas.base import Record
 from quorum.schemas.events.execution import OrderType, Side
 
+IN_FLIGHT_S = 70
+
 
 class Market(Record, frozen=True, kw_only=True):
-    """The venue's rules for one instrument."""
+    """The venue's trading filters for one instrument."""
 
     instrument: str
     kind: Literal["spot", "margin", "perpetual", "future"]
@@ -39,7 +41,7 @@ class Market(Record, frozen=True, kw_only=True):
     status: Literal["trading", "suspended", "delisted"] = "trading"
     """A suspended market takes at most cancels; one that takes only closing orders is `trading`.
     Nothing can be asked about a delisted one."""
-    in_flight_s: int = 70
+    in_flight_s: int = IN_FLIGHT_S
     """Time after which a request that was sent can no longer take effect, and an order that exists is visible."""
 
     def objection(self, placements: Sequence[Placement]) -> str:

@@ -6,6 +6,7 @@ Importing this package loads no SDK. A provider loads its own when a book first 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from pkgutil import resolve_name
 
 from quorum.connectors.files.trust import is_trusted
 from quorum.connectors.models.budget import Budget
@@ -20,6 +21,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, SecretError
 
 __all__ = ["ModelClient", "close_clients", "model_clients", "own_book_clients", "provider_of"]
+PROVIDERS = {"anthropic": "anthropic:Messages", "bedrock": "bedrock:Converse", "openai": "openai:ChatCompletions"}
+"""Module and class by the kind of a hosted model."""
 
 
 def model_clients(
@@ -66,16 +69,7 @@ def provider_of(settings: ModelSettings, longest_s: float) -> Provider:
 
     Raises BookError if the settings cannot be used, and SecretError if the key is missing or bound to another host.
     """
-    if settings.kind == "bedrock":
-        from quorum.connectors.models.bedrock import Converse  # noqa: PLC0415 - each provider loads its SDK when constructed
-
-        return Converse(settings, longest_s)
-    if settings.kind == "anthropic":
-        from quorum.connectors.models.anthropic import Messages  # noqa: PLC0415
-
-        return Messages(settings)
-    if settings.kind == "openai":
-        from quorum.connectors.models.openai import ChatCompletions  # noqa: PLC0415
-
-        return ChatCompletions(settings)
-    raise BookError(f"a model of kind {settings.kind} is not called over a network")
+    if settings.kind not in PROVIDERS:
+        raise BookError(f"a model of kind {settings.kind} is not called over a network")
+    provider: Provider = resolve_name(f"{__package__}.{PROVIDERS[settings.kind]}")(settings, longest_s)
+    return provider

@@ -2,30 +2,19 @@
 
 from __future__ import annotations
 
-import weakref
 from typing import Any
 
 import msgspec
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT
-from quorum.connectors.models.dialect import Dialect, Wording
-from quorum.connectors.models.http import exchange, http_client
-from quorum.connectors.models.keys import address_of
+from quorum.connectors.models.dialect import Wording
+from quorum.connectors.models.http import HttpProvider
+from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import (
-    UNKNOWN,
-    Reply,
-    Response,
-    corrected,
-    extra_body_of,
-    name_of,
-    reply_of,
-    supports_forced_tool_call,
-    tokens_of,
-)
+from quorum.connectors.models.provider import UNKNOWN, Reply, as_dict, reply_of, supports_forced_tool_call, tokens_of
 from quorum.schemas.book.book import ModelSettings
 
-_PROMPT_TOKENS = ("input_tokens", "cache_creation_input_tokens", "cache_read_input_tokens")
+_CACHED_TOKENS = ("cache_creation_input_tokens", "cache_read_input_tokens")
 
 
 class _Block(msgspec.Struct, frozen=True):
@@ -43,69 +32,36 @@ class _Message(msgspec.Struct, frozen=True):
     usage: Any = None
 
 
-_decode = msgspec.json.Decoder(_Message).decode
-
-
-class Messages:
+class Messages(HttpProvider):
     """A model called through Anthropic's API."""
 
     name = "anthropic"
 
-    def __init__(self, settings: ModelSettings) -> None:
-        """Raises BookError or SecretError as `address_of` does."""
-        import anthropic  # noqa: PLC0415 - slow to import
+    def _endpoint(self, address: Address, options: dict[str, Any]) -> object:
+        return self._sdk.Anthropic(**options, open_telemetry=False).messages
 
-        address = address_of(settings)
-        self._sdk, self._secret = anthropic, address.secret
-        client = anthropic.Anthropic(
-            api_key=address.key,
-            base_url=address.url,
-            max_retries=0,
-            open_telemetry=False,
-            http_client=http_client(anthropic, address),
-        )
-        weakref.finalize(self, client.close)  # it keeps connections open
-        self._send = client.messages.with_streaming_response.create
-        self._model_id, self._extra = settings.model_id, extra_body_of(settings)
+    def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
+        choice = {"type": "tool", "name": TOOL} if supports_forced_tool_call(settings.model_id) else {"type": "auto"}
         fields: dict[str, Any] = {
             "tools": [{"name": TOOL, "description": TOOL_TEXT, "input_schema": ANSWER_SCHEMA}],
-            "tool_choice": {**_choice(settings.model_id), "disable_parallel_tool_use": True},
+            "tool_choice": {**choice, "disable_parallel_tool_use": True},
         }
         if settings.temperature is not None:
             fields["temperature"] = settings.temperature
-        self._dialect = Dialect(settings.model_id, Wording(fields, has_system_role=False))
+        return Wording(fields, has_system_role=False)
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
-        """Send the question once. Raises CallError."""
-        system, user = corrected(rendered, correction)
-        with self._dialect.wording() as wording:
-            message = exchange(
-                self._sdk,
-                self._send,
-                _decode,
-                within_s,
-                self._secret,
-                model=self._model_id,
-                max_tokens=reply_tokens,
-                system=system,
-                messages=[{"role": "user", "content": user}],
-                extra_body=self._extra | wording.fields,
-            )
-        return reply_of(_response_of(message))
+    def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
+        messages, extra = [{"role": "user", "content": prompt.user}], self._extra | wording.fields
+        return {"max_tokens": reply_tokens, "system": prompt.system, "messages": messages, "extra_body": extra}
 
-
-def _choice(model_id: str) -> dict[str, str]:
-    return {"type": "tool", "name": TOOL} if supports_forced_tool_call(model_id) else {"type": "auto"}
-
-
-def _response_of(message: _Message) -> Response:
-    usage = message.usage if isinstance(message.usage, dict) else {}
-    prompt = [tokens_of(usage.get(name) or 0) for name in _PROMPT_TOKENS if name == "input_tokens" or usage.get(name)]
-    return Response(
-        texts=tuple(block.text for block in message.content if block.type == "text"),
-        calls=tuple((block.name, bytes(block.input).decode()) for block in message.content if block.type == "tool_use"),
-        stop=name_of(message.stop_reason),
-        model_version=name_of(message.model),
-        prompt_tokens=UNKNOWN if UNKNOWN in prompt or "input_tokens" not in usage else sum(prompt),
-        reply_tokens=tokens_of(usage.get("output_tokens")),
-    )
+    def _reply(self, body: bytes) -> Reply:
+        message = msgspec.json.decode(body, type=_Message)
+        usage = as_dict(message.usage)
+        prompt = [tokens_of(usage, name) for name in ("input_tokens", *filter(usage.get, _CACHED_TOKENS))]
+        return reply_of(
+            (block.text for block in message.content if block.type == "text"),
+            [(block.name, bytes(block.input).decode()) for block in message.content if block.type == "tool_use"],
+            message.stop_reason,
+            message.model,
+            (UNKNOWN if UNKNOWN in prompt else sum(prompt), tokens_of(usage, "output_tokens")),
+        )

@@ -7,14 +7,18 @@ call.
 from __future__ import annotations
 
 import os
-from typing import Any
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Any, TypeVar
+
+import msgspec
 
 from quorum.connectors.models.http import CONNECT_S
-from quorum.connectors.models.provider import CallError
+from quorum.connectors.models.provider import FREE, CallError
 from quorum.connectors.models.refusals import connection_lost, no_connection, refusal, timed_out, unreadable
 from quorum.schemas.errors import BookError
 
-_BAD, _LIMITED = 400, 429
+T = TypeVar("T")
 _THROTTLED = ("ThrottlingException", "TooManyRequestsException")
 """Error codes for a rate limit that older services send with status 400."""
 _UNSENT = {"EndpointConnectionError", "ConnectTimeoutError", "SSLError", "ProxyConnectionError"}
@@ -59,25 +63,39 @@ def client(
         raise BookError(f"{name} cannot be called: {advice}") from None
 
 
-def refused(response: Any) -> CallError:  # noqa: ANN401
+def invoke(method: Callable[..., object], shape: type[T], within_s: float, **request: object) -> T:
+    """Call a method of a client, and return its response as `shape`. Raises CallError."""
+    from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415 - slow to import
+
+    try:
+        return msgspec.convert(method(**request), shape)
+    except ClientError as error:
+        raise _refused(error.response) from None
+    except BotoCoreError as error:
+        raise _broken(type(error).__name__, within_s) from None
+    except Exception:  # noqa: BLE001 - the SDK fails in many ways on a body that is not the expected JSON
+        raise unreadable() from None
+
+
+def _refused(response: dict[str, Any]) -> CallError:
     """Return the CallError for a response that the SDK reports as an error."""
     error, metadata = response.get("Error", {}), response.get("ResponseMetadata", {})
     status, code = metadata.get("HTTPStatusCode"), error.get("Code")
     if not isinstance(status, int):
         return connection_lost()
-    if status == _BAD and code in _THROTTLED:
-        status = _LIMITED
+    if status == HTTPStatus.BAD_REQUEST and code in _THROTTLED:
+        status = 429
     return refusal(status, code, error.get("Message"), metadata.get("HTTPHeaders"))
 
 
-def broken(kind: str, within_s: float) -> CallError:
+def _broken(kind: str, within_s: float) -> CallError:
     """Return the CallError for a call that the SDK could not complete, by the name of the exception."""
     if kind in _UNSENT:
         return no_connection()
     if kind in _NO_KEYS:
-        return CallError("unavailable", f"the keys of AWS cannot be had ({kind})", prompt_tokens=0, reply_tokens=0)
+        return CallError("unavailable", f"the keys of AWS cannot be had ({kind})", FREE)
     if kind == "ParamValidationError":
-        return CallError("unavailable", "the SDK does not take the request", prompt_tokens=0, reply_tokens=0)
+        return CallError("unavailable", "the SDK does not take the request", FREE)
     if kind == "ReadTimeoutError":
         return timed_out(within_s)
     return unreadable() if kind == "ResponseParserError" else connection_lost()

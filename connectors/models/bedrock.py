@@ -10,21 +10,19 @@ import msgspec
 
 from quorum.connectors.keys import AWS, origin_of, require_bound
 from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT
-from quorum.connectors.models.aws import broken, client, refused
+from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
     UNKNOWN,
     Reply,
-    Response,
+    as_dict,
     corrected,
     extra_body_of,
-    name_of,
     reply_of,
     supports_forced_tool_call,
     tokens_of,
 )
-from quorum.connectors.models.refusals import unreadable
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import BookError
 
@@ -91,27 +89,25 @@ class Converse:
 
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError. A read may take `longest_s` even if `within_s` is shorter."""
-        from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415 - slow to import
-
         system, user = corrected(rendered, correction)
-        try:
-            answer = self._converse(
-                system=[{"text": system}],
-                messages=[{"role": "user", "content": [{"text": user}]}],
-                inferenceConfig={"maxTokens": reply_tokens, **self._sampling},
-                **self._settings,
-            )
-        except ClientError as error:
-            raise refused(error.response) from None
-        except BotoCoreError as error:
-            raise broken(type(error).__name__, within_s) from None
-        except Exception:  # noqa: BLE001 - the SDK fails in many ways on a body that is not the expected JSON
-            raise unreadable() from None
-        try:
-            response = msgspec.convert(answer, _Converse)
-        except (msgspec.ValidationError, RecursionError):
-            raise unreadable() from None
-        return reply_of(_response_of(response))
+        response = invoke(
+            self._converse,
+            _Converse,
+            within_s,
+            system=[{"text": system}],
+            messages=[{"role": "user", "content": [{"text": user}]}],
+            inferenceConfig={"maxTokens": reply_tokens, **self._sampling},
+            **self._settings,
+        )
+        blocks, router = response.output.message.content, as_dict(response.trace).get("promptRouter")
+        prompt, reply, total = (tokens_of(response.usage, f"{name}Tokens") for name in ("input", "output", "total"))
+        return reply_of(
+            (block.text for block in blocks if block.text is not None),
+            [(block.tool_use.name, json.dumps(block.tool_use.input)) for block in blocks if block.tool_use],
+            response.stop_reason,
+            as_dict(router).get("invokedModelId"),
+            (prompt if UNKNOWN in (prompt, reply) else max(prompt, total - reply), reply),  # with cached tokens
+        )
 
 
 def tool_choice(model_id: str) -> dict[str, Any]:
@@ -138,20 +134,4 @@ def _client(settings: ModelSettings, longest_s: float) -> Any:  # noqa: ANN401 -
         endpoint=endpoint,
         bearer="AWS_BEARER_TOKEN_BEDROCK",
         calls=settings.max_concurrent,
-    )
-
-
-def _response_of(response: _Converse) -> Response:
-    usage = response.usage if isinstance(response.usage, dict) else {}
-    trace = response.trace if isinstance(response.trace, dict) else {}
-    router = trace.get("promptRouter")
-    blocks = response.output.message.content
-    prompt, reply, total = (tokens_of(usage.get(f"{name}Tokens")) for name in ("input", "output", "total"))
-    return Response(
-        texts=tuple(block.text for block in blocks if block.text is not None),
-        calls=tuple((block.tool_use.name, json.dumps(block.tool_use.input)) for block in blocks if block.tool_use),
-        stop=name_of(response.stop_reason),
-        model_version=name_of(router.get("invokedModelId")) if isinstance(router, dict) else "",
-        prompt_tokens=prompt if UNKNOWN in (prompt, reply) else max(prompt, total - reply),  # with cached tokens
-        reply_tokens=reply,
     )

@@ -9,15 +9,19 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from decimal import Decimal
+from itertools import product
 from typing import Literal, NamedTuple, Protocol
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.voters import BudgetSettings, Caps
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted
 
 NS_PER_HOUR = 60 * NS_PER_MIN
+_WINDOWS_NS: dict[Span, int] = {"call": 0, "hour": NS_PER_HOUR, "day": NS_PER_DAY, "run": 0}
+"""Time after which a cap starts anew; 0 if it never does."""
 ALERT_SHARE = Decimal("0.8")
 ALL = ""
 """Used instead of a model's name for all models together."""
@@ -84,13 +88,17 @@ class CapSpent(NamedTuple):
     """Completed calls at their actual cost plus open calls at their worst case."""
 
 
+@dataclass
 class _Account:
-    """One cap over one span, for one model or for all."""
+    """One cap over one span, for one model or for all. Nothing is ever charged to a cap per call."""
 
-    def __init__(self, model: str, span: Span, cap: Decimal) -> None:
-        self.model, self.span, self.cap = model, span, cap
-        self.spent, self.reserved = NOTHING, NOTHING
-        self._alerted_near = self._alerted_reached = False
+    model: str
+    span: Span
+    cap: Decimal
+    spent: Decimal = NOTHING
+    reserved: Decimal = NOTHING
+    alerted: set[bool] = field(default_factory=set)
+    """`CapAlert.reached` of the alerts so far."""
 
     def refusal(self, worst: Decimal) -> str:
         """Return why a call exceeds the cap, or an empty string if it does not."""
@@ -107,14 +115,11 @@ class _Account:
 
     def alerts(self, at: int, *, refused: bool = False) -> Iterator[CapAlert]:
         """Yield the alerts that are due and have not been raised before."""
-        is_near = self.span != "call" and self.spent >= self.cap * ALERT_SHARE and self.spent > 0
-        reached = refused or (self.span != "call" and self.spent >= self.cap and self.spent > 0)
-        if is_near and not self._alerted_near:
-            self._alerted_near = True
-            yield CapAlert(self.model, self.span, self.cap, self.spent, reached=False, at=at)
-        if reached and not self._alerted_reached:
-            self._alerted_reached = True
-            yield CapAlert(self.model, self.span, self.cap, self.spent, reached=True, at=at)
+        for reached, share in ((False, ALERT_SHARE), (True, 1)):
+            is_due = (reached and refused) or (self.spent > 0 and self.spent >= self.cap * share)
+            if is_due and reached not in self.alerted:
+                self.alerted.add(reached)
+                yield CapAlert(self.model, self.span, self.cap, self.spent, reached, at)
 
 
 class CappedBudget:
@@ -128,31 +133,27 @@ class CappedBudget:
         self._budget, self._alert = budget, alert
         self._lock = threading.Lock()
         self._accounts: dict[tuple[str, Span, int], _Account] = {}
-        self._open: dict[int, tuple[Hold, bool]] = {}
+        self._open: dict[Hold, tuple[list[_Account], bool]] = {}
+        """The accounts that each open call is charged to, and whether it counts toward the run."""
         self._number = 0
         self._logged_calls: dict[str, Hold | None] = {}
         self._spent: dict[str, Decimal] = {}
-        self._newest: dict[Span, int] = {}
 
     def reserve(self, model: str, worst_usd: Decimal, at: int) -> Hold:
         """Reserve the worst-case cost of a call that begins at `at`. Raises OverBudgetError, which names the cap."""
         _check(worst_usd)
         with self._lock:
-            accounts = self._accounts_of(model, at, in_run=True)
-            exceeded = next((each for each in accounts if each.refusal(worst_usd)), None)
-            if exceeded is None:
-                hold = self._add_hold(model, worst_usd, at, in_run=True)
+            for account in self._accounts_of(model, at, in_run=True):
+                if reason := account.refusal(worst_usd):
+                    alerts = list(account.alerts(at, refused=True))
+                    break
             else:
-                reason, alerts = exceeded.refusal(worst_usd), list(exceeded.alerts(at, refused=True))
-        if exceeded is None:
-            return hold
+                return self._add_hold(model, worst_usd, at, in_run=True)
         self._send_alerts(alerts)
         raise OverBudgetError(reason)
 
     def settle(self, hold: Hold, actual_usd: Decimal) -> None:
-        """Replace the reserved cost of a call by its actual cost. Raises ValueError if the hold has already been
-        settled.
-        """
+        """Replace the reserved cost of a call by its actual cost. Raises ValueError if that was done before."""
         _check(actual_usd)
         with self._lock:
             alerts = self._settle(hold, actual_usd)
@@ -203,65 +204,40 @@ class CappedBudget:
     def _add_hold(self, model: str, worst: Decimal, at: int, *, in_run: bool) -> Hold:
         self._number += 1
         hold = Hold(self._number, model, worst, at)
-        self._open[hold.number] = hold, in_run
-        for account in self._accounts_of(model, at, in_run=in_run):
-            if account.span != "call":
-                account.reserved += worst
+        accounts = [account for account in self._accounts_of(model, at, in_run=in_run) if account.span != "call"]
+        self._open[hold] = accounts, in_run
+        for account in accounts:
+            account.reserved += worst
         if in_run:
             self._spent[model] = self._spent.get(model, NOTHING) + worst
         return hold
 
     def _settle(self, hold: Hold, actual: Decimal) -> list[CapAlert]:
-        open_hold = self._open.get(hold.number)
-        if open_hold is None or open_hold[0] != hold:
+        if hold not in self._open:
             raise ValueError(f"hold {hold.number} of model {hold.model!r} was settled before, or is of another budget")
-        del self._open[hold.number]
-        in_run = open_hold[1]
+        accounts, in_run = self._open.pop(hold)
         if in_run:
             self._spent[hold.model] += actual - hold.worst_usd
-        alerts: list[CapAlert] = []
-        for account in self._accounts_of(hold.model, hold.at, in_run=in_run):
-            if account.span != "call":
-                account.reserved -= hold.worst_usd
-                account.spent += actual
-                alerts += account.alerts(hold.at)
-        return alerts
+        for account in accounts:
+            account.reserved -= hold.worst_usd
+            account.spent += actual
+        return [alert for account in accounts for alert in account.alerts(hold.at)]
 
-    def _accounts_of(self, model: str, at: int, *, in_run: bool) -> list[_Account]:
-        """Return the accounts that a call of `model` at `at` draws on, creating missing ones."""
-        caps: list[tuple[str, Caps]] = [(ALL, self._budget)]
-        if model in self._budget.models:
-            caps.append((model, self._budget.models[model]))
-        accounts = []
-        for name, cap in caps:
-            limits: tuple[tuple[Span, Decimal | None, int], ...] = (
-                ("call", cap.per_call_usd, 0),
-                ("hour", cap.per_hour_usd, at // NS_PER_HOUR),
-                ("day", cap.per_day_usd, at // NS_PER_DAY),
-                ("run", cap.per_run_usd if in_run else None, 0),
-            )
-            accounts += [
-                self._account(name, span, cap_usd, window) for span, cap_usd, window in limits if cap_usd is not None
-            ]
-        return accounts
-
-    def _account(self, model: str, span: Span, cap: Decimal, window: int) -> _Account:
-        key = model, span, window
-        account = self._accounts.get(key)
-        if account is None:
-            account = self._accounts[key] = _Account(model, span, cap)
-            if window > self._newest.get(span, 0):
-                self._newest[span] = window
-                self._forget(span, window - PAST_WINDOWS)
-        return account
+    def _accounts_of(self, model: str, at: int, *, in_run: bool) -> Iterator[_Account]:
+        """Yield the accounts that a call of `model` at `at` draws on, creating missing ones."""
+        own = {model: self._budget.models[model]} if model in self._budget.models else {}
+        for (name, caps), (span, length_ns) in product({ALL: self._budget, **own}.items(), _WINDOWS_NS.items()):
+            cap, window = getattr(caps, f"per_{span}_usd"), at // length_ns if length_ns else 0
+            if cap is not None and (in_run or span != "run"):
+                if (name, span, window) not in self._accounts:
+                    self._forget(span, window - PAST_WINDOWS)
+                    self._accounts[name, span, window] = _Account(name, span, cap)
+                yield self._accounts[name, span, window]
 
     def _forget(self, span: Span, before: int) -> None:
         """Drop old windows, except those in which a call is still open."""
-        ns = NS_PER_HOUR if span == "hour" else NS_PER_DAY
-        open_windows = {hold.at // ns for hold, _ in self._open.values()}
-        for key in [key for key in self._accounts if key[1] == span and key[2] < before]:
-            if key[2] not in open_windows:
-                del self._accounts[key]
+        kept = self._accounts.items()
+        self._accounts = {key: each for key, each in kept if key[1] != span or key[2] >= before or each.reserved}
 
     def _send_alerts(self, alerts: list[CapAlert]) -> None:
         for alert in alerts:

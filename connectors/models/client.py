@@ -11,7 +11,9 @@ import time
 from collections.abc import Callable
 from decimal import Decimal
 from hashlib import sha256
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
 
 from quorum.connectors.archive.tidy import tidied
 from quorum.connectors.models.answers import UnfitError
@@ -21,7 +23,15 @@ from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.mask.question import scaled_back
 from quorum.connectors.models.prices import price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
-from quorum.connectors.models.provider import CallError, Outcome, Provider, Reply, corrected, parameters_sha256
+from quorum.connectors.models.provider import (
+    FREE,
+    LOST,
+    CallError,
+    Provider,
+    Reply,
+    corrected,
+    parameters_sha256,
+)
 from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
 from quorum.schemas.book.book import ModelSettings
@@ -33,13 +43,6 @@ MIN_CALL_S = 0.5
 """Minimum time for a call, in seconds. With less left no call is made: it would be paid for and arrive too late."""
 WAIT_S = 0.5
 """Pause before a retry, in seconds, if the provider does not suggest one."""
-_REASONS: dict[Outcome, FailReason] = {
-    "refused": "refused",
-    "throttled": "unavailable",
-    "timeout": "timeout",
-    "unavailable": "unavailable",
-    "unparsable": "unparsable",
-}
 Emit = Callable[[ModelCallStarted | ModelCallEnded], None]
 
 
@@ -47,13 +50,7 @@ class _Call(NamedTuple):
     """A completed call and its result."""
 
     result: Opinion | CallError
-    text: str
-    """Complete text of the reply."""
-    reply_sha256: str
-    """Digest of the text that the opinion was parsed from."""
-    model_version: str
-    prompt_tokens: int
-    reply_tokens: int
+    reply: Reply
     cost_usd: Decimal
 
 
@@ -68,11 +65,12 @@ class _Room:
 
     def fit(self, error: CallError, limit: int) -> None:
         """Adjust the limit after a failed call that had `limit`. If another call may do better, the error says so."""
-        has_thought = len(error.text) < limit or not error.text.lstrip().startswith(("{", "`"))  # not a long answer
+        # A long reply that begins like an answer is no thinking.
+        has_thought = len(error.reply.text) < limit or not error.reply.text.lstrip().startswith(("{", "`"))
         if error.is_cut_off and has_thought and limit == self._first < self._most:
             self.tokens = self._most if self.tokens == limit else self.tokens
             error.outcome, error.detail = "unavailable", f"the model used up its {limit:,} tokens by thinking"
-        elif error.is_cut_off and 0 < error.reply_tokens < self._first < limit:
+        elif error.is_cut_off and 0 < error.reply.reply_tokens < self._first < limit:
             self.tokens, error.may_retry = self._first, False
             error.outcome, error.detail = "unavailable", "the server cut the reply off early; give it a larger context"
         elif limit > self._first and "token" in error.complaint and not error.is_reworded:
@@ -129,130 +127,90 @@ class ModelClient:
 
     def _answer(self, calls: list[_Call], reason: FailReason = "unavailable", detail: str = "") -> Answer:
         """Build the answer from all calls. The last call decides; `reason` applies if there was none."""
-        last = calls[-1] if calls else None
-        result: Opinion | Failure = Failure(reason=reason, detail=detail)
-        if last is not None:
-            result = last.result if isinstance(last.result, Opinion) else _failure(last.result)
+        said, reply, _ = calls[-1] if calls else (Failure(reason=reason, detail=detail), FREE, NOTHING)
         return Answer(
-            said=result,
-            reply_sha256=last.reply_sha256 if last else "",
+            said=_failure(said) if isinstance(said, CallError) else said,
+            reply_sha256=_digest(reply.arguments),
             parameters_sha256=self._parameters,
-            model_version=last.model_version if last else "",
-            prompt_tokens=sum(call.prompt_tokens for call in calls),
-            reply_tokens=sum(call.reply_tokens for call in calls),
+            model_version=reply.model_version,
+            prompt_tokens=sum(call.reply.prompt_tokens for call in calls),
+            reply_tokens=sum(call.reply.reply_tokens for call in calls),
             cost_usd=sum((call.cost_usd for call in calls), NOTHING),
         )
 
     def _call(
         self, request: VerdictRequested, rendered: Rendered, correction: str, attempt: int, until: float
     ) -> _Call:
-        """Reserve the cost, emit the start event, make the call and emit its end event. Raises OverBudgetError before
-        anything is sent.
-        """
-        sent = corrected(rendered, correction)
-        started_at = self._clock()
-        limit = self._room.tokens
+        """Reserve the cost, and make a call between its two events. Raises OverBudgetError before anything is sent."""
+        sent, at, limit = corrected(rendered, correction), self._clock(), self._room.tokens
         worst = worst_cost(self._price, sent_bytes(sent), max(limit, self._room.most_billed))
-        hold = self._budget.reserve(self._name, worst, started_at)
+        hold = self._budget.reserve(self._name, worst, at)
         cost = NOTHING  # cost if the call is never made
         try:
-            started = self._start_event(request, sent_sha256(sent), attempt, worst, started_at)
+            started = ModelCallStarted(
+                **self._envelope(request, f"{request.id}/call/{attempt}/{at}", request.id, at),
+                provider=self._provider.name,
+                model_id=self._settings.model_id,
+                attempt=attempt,
+                prompt_sha256=request.prompt_sha256,
+                parameters_sha256=self._parameters,
+                sent_sha256=sent_sha256(sent),
+                worst_cost_usd=worst,
+            )
             self._emit(started)
-            cost = worst
-            begun = time.monotonic()
-            call = self._send_and_parse(request, rendered, correction, until - begun, worst, limit)
-            cost, self._room.most_billed = call.cost_usd, max(self._room.most_billed, call.reply_tokens)
+            cost, begun = worst, time.monotonic()
+            result, reply = self._send(request, rendered, correction, until - begun, limit)
+            if min(reply.prompt_tokens, reply.reply_tokens) >= 0:
+                cost = self._price.cost(reply.prompt_tokens, reply.reply_tokens)
+            reply = replace(reply, prompt_tokens=max(reply.prompt_tokens, 0), reply_tokens=max(reply.reply_tokens, 0))
+            call, self._room.most_billed = _Call(result, reply, cost), max(self._room.most_billed, reply.reply_tokens)
             self._emit(self._end_event(request, started, call, round((time.monotonic() - begun) * 1000)))
         finally:
             self._budget.settle(hold, cost)
         return call
 
-    def _send_and_parse(
-        self,
-        request: VerdictRequested,
-        rendered: Rendered,
-        correction: str,
-        within_s: float,
-        worst: Decimal,
-        limit: int,
-    ) -> _Call:
-        """Make a call and parse its answer. If its token usage is unknown, the worst case is charged."""
+    def _send(
+        self, request: VerdictRequested, rendered: Rendered, correction: str, within_s: float, limit: int
+    ) -> tuple[Opinion | CallError, Reply]:
+        """Make a call and parse its answer."""
         try:
             reply = self._calls.run(lambda: self._provider.call(rendered, correction, within_s, limit), within_s)
         except CallError as error:
             self._room.fit(error, limit)
-            return self._completed(error, error, error.text, worst)
+            return error, error.reply
         except Exception as error:  # noqa: BLE001 - the message may quote a header or an address with a secret
-            unknown = CallError("unavailable", f"the call failed by a {type(error).__name__}")
-            return self._completed(unknown, unknown, "", worst)
+            return CallError("unavailable", f"the call failed by a {type(error).__name__}"), LOST
         try:
-            result: Opinion | CallError = scaled_back(opinion_in(reply.arguments, request), request)
+            return scaled_back(opinion_in(reply.arguments, request), request), reply
         except UnfitError as unfit:
-            result = CallError("unparsable", str(unfit), may_retry=True)
-        return self._completed(result, reply, reply.text, worst, reply.arguments)
+            return CallError("unparsable", str(unfit), may_retry=True), reply
 
-    def _completed(
-        self, result: Opinion | CallError, reply: Reply | CallError, text: str, worst: Decimal, arguments: str = ""
-    ) -> _Call:
-        known = reply.prompt_tokens >= 0 and reply.reply_tokens >= 0
-        return _Call(
-            result=result,
-            text=text,
-            reply_sha256=_digest(arguments),
-            model_version=reply.model_version,
-            prompt_tokens=max(reply.prompt_tokens, 0),
-            reply_tokens=max(reply.reply_tokens, 0),
-            cost_usd=self._price.cost(reply.prompt_tokens, reply.reply_tokens) if known else worst,
-        )
-
-    def _start_event(
-        self, request: VerdictRequested, sent: str, attempt: int, worst: Decimal, at: int
-    ) -> ModelCallStarted:
-        return ModelCallStarted(
-            id=f"{request.id}/call/{attempt}/{at}",
-            key=request.book,
-            occurred_at=at,
-            observed_at=at,
-            book=request.book,
-            cause=request.id,
-            model=self._name,
-            provider=self._provider.name,
-            model_id=self._settings.model_id,
-            attempt=attempt,
-            prompt_sha256=request.prompt_sha256,
-            parameters_sha256=self._parameters,
-            sent_sha256=sent,
-            worst_cost_usd=worst,
-        )
+    def _envelope(self, request: VerdictRequested, id: str, cause: str, at: int) -> dict[str, Any]:
+        about = {"key": request.book, "book": request.book, "model": self._name}
+        return {"id": id, "cause": cause, "occurred_at": at, "observed_at": at, **about}
 
     def _end_event(
         self, request: VerdictRequested, started: ModelCallStarted, call: _Call, latency_ms: int
     ) -> ModelCallEnded:
-        at = max(self._clock(), started.observed_at)
         error = call.result if isinstance(call.result, CallError) else None
         return ModelCallEnded(
-            id=f"{started.id}/end",
-            key=request.book,
-            occurred_at=at,
-            observed_at=at,
-            book=request.book,
-            cause=started.id,
-            model=self._name,
+            **self._envelope(request, f"{started.id}/end", started.id, max(self._clock(), started.observed_at)),
             request=request.id,
             outcome=error.outcome if error else "answered",
             detail=tidied("title", error.detail) if error else "",
-            reply=tidied("text", call.text),
-            reply_sha256=_digest(call.text),
-            model_version=call.model_version,
-            prompt_tokens=call.prompt_tokens,
-            reply_tokens=call.reply_tokens,
+            reply=tidied("text", call.reply.text),
+            reply_sha256=_digest(call.reply.text),
+            model_version=call.reply.model_version,
+            prompt_tokens=call.reply.prompt_tokens,
+            reply_tokens=call.reply.reply_tokens,
             cost_usd=call.cost_usd,
             latency_ms=latency_ms,
         )
 
 
 def _failure(error: CallError) -> Failure:
-    return Failure(reason=_REASONS[error.outcome], detail=tidied("title", error.detail))
+    reason: FailReason = "unavailable" if error.outcome == "throttled" else error.outcome
+    return Failure(reason=reason, detail=tidied("title", error.detail))
 
 
 def _digest(text: str) -> str:

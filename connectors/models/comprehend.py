@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal
 from math import isfinite
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta
 
-from quorum.connectors.models.aws import broken, client, refused
+from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.prices import price_table
 from quorum.connectors.models.provider import CallError, error_code_of
@@ -60,7 +60,7 @@ class Comprehend:
     def __init__(self) -> None:
         """Create the client without calling the service. Raises BookError if the region or the keys are missing."""
         self._detect = client("comprehend", "Amazon Comprehend", LONGEST_S).batch_detect_sentiment
-        self._calls: Calls[list[float]] = Calls()
+        self._calls: Calls[_Answer] = Calls()
 
     def scores(self, texts: Sequence[str], within_s: float) -> list[float]:
         """Return the score (Positive - Negative) of each of up to `MAX_TEXTS` non-blank texts, in one call.
@@ -68,34 +68,13 @@ class Comprehend:
         Raises CallError unless every text is scored in time.
         """
         longest_s = min(within_s, LONGEST_S)
-        return self._calls.run(lambda: self._scores([readable(text) for text in texts], longest_s), longest_s)
-
-    def _scores(self, texts: list[str], within_s: float) -> list[float]:
-        from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415 - slow to import
-
-        try:
-            answer = self._detect(TextList=texts, LanguageCode="en")
-        except ClientError as error:
-            raise refused(error.response) from None
-        except BotoCoreError as error:
-            raise broken(type(error).__name__, within_s) from None
-        except Exception:  # noqa: BLE001 - as in bedrock.py
-            raise unreadable() from None
-        except (
-            AttributeError,
-            TypeError,
-            ValueError,
-            RecursionError,
-        ):  # the SDK does not check the shape of a response
-            raise unreadable() from None
-        return _read(answer, len(texts))
+        request = {"TextList": [readable(text) for text in texts], "LanguageCode": "en"}
+        return _read(
+            self._calls.run(lambda: invoke(self._detect, _Answer, longest_s, **request), longest_s), len(texts)
+        )
 
 
-def _read(answer: Any, count: int) -> list[float]:  # noqa: ANN401
-    try:
-        response = msgspec.convert(answer, _Answer)
-    except (msgspec.ValidationError, RecursionError):
-        raise unreadable() from None
+def _read(response: _Answer, count: int) -> list[float]:
     if response.error_list:
         code = error_code_of(response.error_list[0].error_code) or "no reason"
         raise CallError("refused", f"{len(response.error_list)} of {count} texts have no score ({code})")

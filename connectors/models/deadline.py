@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from queue import Empty, SimpleQueue
+from concurrent.futures import Future
 from typing import Generic, TypeVar
 
-from quorum.connectors.models.provider import CallError
+from quorum.connectors.models.provider import FREE, CallError
 from quorum.connectors.models.refusals import timed_out
 
 MAX_ABANDONED = 100
@@ -23,8 +23,7 @@ class Calls(Generic[T]):
     """Runs the calls to one service."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._abandoned = 0
+        self._abandoned: set[Future[T]] = set()
 
     def run(self, call: Callable[[], T], within_s: float) -> T:
         """Return or raise the result of a call. Raises CallError if it does not end in time.
@@ -32,29 +31,22 @@ class Calls(Generic[T]):
         If no time is left or too many calls hang, the call is not started and costs nothing.
         """
         if within_s <= 0:
-            raise CallError("timeout", "no time is left for the call", prompt_tokens=0, reply_tokens=0)
-        if self._abandoned >= MAX_ABANDONED:
-            raise CallError("unavailable", f"{self._abandoned} calls to it hang", prompt_tokens=0, reply_tokens=0)
-        done: SimpleQueue[T | BaseException] = SimpleQueue()
-        finished = threading.Event()  # set by whichever side finishes first
+            raise CallError("timeout", "no time is left for the call", FREE)
+        if len(self._abandoned) >= MAX_ABANDONED:
+            raise CallError("unavailable", f"{len(self._abandoned)} calls to it hang", FREE)
+        result: Future[T] = Future()
 
         def work() -> None:
             try:
-                done.put(call())
+                result.set_result(call())
             except BaseException as error:  # noqa: BLE001 - re-raised in the calling thread
-                done.put(error)
-            with self._lock:
-                self._abandoned -= finished.is_set()
-                finished.set()
+                result.set_exception(error)
 
-        threading.Thread(target=work, name="call", daemon=True).start()
-        try:
-            result = done.get(timeout=within_s)
-        except Empty:
-            with self._lock:
-                self._abandoned += not finished.is_set()
-                finished.set()
-            raise timed_out(within_s) from None
-        if isinstance(result, BaseException):
-            raise result
-        return result
+        thread = threading.Thread(target=work, name="call", daemon=True)
+        thread.start()
+        thread.join(within_s)
+        if not result.done():
+            self._abandoned.add(result)
+            result.add_done_callback(self._abandoned.discard)
+            raise timed_out(within_s)
+        return result.result()

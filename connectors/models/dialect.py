@@ -7,17 +7,12 @@ lesson sets or removes one field for the rest of the process, so there are few, 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
-from logging import getLogger
 from typing import Any, NamedTuple
-
-from quorum.connectors.models.provider import CallError
 
 MAX_LESSONS = 8
 """Maximum number of refusals that one question may take to find a wording."""
 _JSON_MODE = {"type": "json_object"}
-_DISPENSABLE = {"temperature": "temperature", "seed": "seed", "reasoning_effort": "reasoning.?effort|support thinking"}
+DISPENSABLE = {"temperature": "temperature", "seed": "seed", "reasoning_effort": "reasoning.?effort|support thinking"}
 """Settings that a model can do without, and how a refusal names each."""
 _UNSUPPORTED = re.compile(
     r"unsupported|not supported|n[o']t support|unrecognized|unknown|not permitted|not allowed|deprecated|instead"
@@ -29,7 +24,6 @@ _THINKS_ONLY_IN_STREAMS = re.compile(r"enable.thinking.*(false|stream)")
 _SYSTEM_ROLE = re.compile(
     r"\bsystem\b.{0,3}(role|message|prompt)|role.*\bsystem\b|developer instruction|must alternate"
 )
-log = getLogger("quorum.models")
 
 
 class Wording(NamedTuple):
@@ -42,30 +36,6 @@ class Wording(NamedTuple):
     has_system_role: bool = True
     plainer_format: dict[str, Any] | None = None
     """`response_format` for a server that takes a schema, but not the keywords of the one in `fields`."""
-
-
-class Dialect:
-    """What one server accepts, as far as it is known. Thread-safe."""
-
-    def __init__(self, model_id: str, wording: Wording) -> None:
-        """Begin with the wording that gives the best answers."""
-        self._model_id, self._wording = model_id, wording
-
-    @contextmanager
-    def wording(self) -> Iterator[Wording]:
-        """Yield the wording for one request, and learn from a CallError that it causes."""
-        sent = self._wording
-        try:
-            yield sent
-        except CallError as error:
-            better = reworded(sent, error.complaint)
-            error.is_reworded = better is not None
-            if better is not None and self._wording is sent:  # otherwise another call has learned it first
-                self._wording = better
-                for name in _DISPENSABLE:
-                    if name in sent.fields and name not in better.fields:
-                        log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
-            raise
 
 
 def reworded(sent: Wording, complaint: str) -> Wording | None:
@@ -90,7 +60,7 @@ def reworded(sent: Wording, complaint: str) -> Wording | None:
 
 def _with_other_settings(fields: dict[str, Any], complaint: str) -> dict[str, Any]:
     """Return the fields without a setting that the server refuses, or with one that it demands."""
-    for name, mention in _DISPENSABLE.items():
+    for name, mention in DISPENSABLE.items():
         if name in fields and re.search(rf"\b({mention})\b", complaint):
             return _without(fields, name)
     return fields | {"enable_thinking": False} if _THINKS_ONLY_IN_STREAMS.search(complaint) else fields

@@ -1,4 +1,4 @@
-"""Shared by the Anthropic and OpenAI clients, whose SDKs come from one generator and fail alike.
+"""The base of the Anthropic and OpenAI providers, whose SDKs come from one generator and fail alike.
 
 Response bodies are read as bytes, with limits on size and time, and decoded here, because the SDKs do not check their
 shape.
@@ -8,20 +8,26 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from importlib import import_module
+from logging import getLogger
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Any, ClassVar
 
 import msgspec
 
-from quorum.connectors.models.keys import Address
-from quorum.connectors.models.provider import MAX_BODY_BYTES
+from quorum.connectors.models.dialect import DISPENSABLE, Wording, reworded
+from quorum.connectors.models.keys import Address, address_of
+from quorum.connectors.models.prompts import Rendered
+from quorum.connectors.models.provider import MAX_BODY_BYTES, CallError, Reply, corrected, extra_body_of
 from quorum.connectors.models.refusals import connection_lost, no_connection, refusal_in, timed_out, unreadable
+from quorum.schemas.book.book import ModelSettings
+from quorum.schemas.codec import UNREADABLE
 
 CONNECT_S = 5.0
 """Time limit for connecting, in seconds. A reachable provider accepts a connection sooner."""
-_UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _UNSENT = {"ConnectError", "ConnectTimeout", "PoolTimeout", "ProxyError", "UnsupportedProtocol", "LocalProtocolError"}
 _FAILURES = {"APIError", "HTTPError"}
 """Base errors of the SDKs and of their HTTP client. Any other exception is a bug of ours."""
@@ -29,17 +35,87 @@ _LATE = {"APITimeoutError", "TimeoutException"}
 _PLAIN_HEADER = re.compile(
     r"host|accept|accept-encoding|connection|user-agent|content-type|content-length|anthropic-version|x-stainless-.*"
 )
-Body = TypeVar("Body")
+log = getLogger("quorum.models")
 
 
 class _Envelope(msgspec.Struct, frozen=True):
     error: Any = None
 
 
-_envelope = msgspec.json.Decoder(_Envelope).decode
+class HttpProvider(ABC):
+    """A model behind one of these SDKs. It learns the server's dialect from its refusals. Thread-safe."""
+
+    name: ClassVar[str]
+    """Name of the provider in events, and of its SDK."""
+
+    def __init__(self, settings: ModelSettings, longest_s: float) -> None:
+        """Raises BookError or SecretError as `address_of` does. Each call has its own time limit."""
+        self._sdk, address = import_module(self.name), address_of(settings)
+        self._model_id, self._extra, self._secret = settings.model_id, extra_body_of(settings), address.secret
+        http_client = _http_client(self._sdk, address)
+        weakref.finalize(self, http_client.close)  # it keeps connections open
+        options = {"api_key": address.key, "base_url": address.url, "max_retries": 0, "http_client": http_client}
+        self._send = self._endpoint(address, options).with_streaming_response.create
+        self._wording = self._first_wording(settings, address)
+
+    @abstractmethod
+    def _endpoint(self, address: Address, options: dict[str, Any]) -> Any:  # noqa: ANN401 - the SDK's own kind
+        """Return the resource of the SDK's client whose `create` asks the model."""
+
+    @abstractmethod
+    def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
+        """Return the wording that gives the best answers."""
+
+    @abstractmethod
+    def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
+        """Return the arguments of `create`, except the model."""
+
+    @abstractmethod
+    def _reply(self, body: bytes) -> Reply:
+        """Read a successful response. Raises CallError, or an error of decoding."""
+
+    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
+        """Send the question once. Raises CallError."""
+        sent = self._wording
+        try:
+            return self._reply(
+                self._exchange(self._request(corrected(rendered, correction), sent, reply_tokens), within_s)
+            )
+        except UNREADABLE:
+            raise unreadable() from None
+        except CallError as error:
+            better = reworded(sent, error.complaint)
+            error.is_reworded = better is not None
+            if better is not None and self._wording is sent:  # otherwise another call has learned it first
+                self._wording = better
+                for name in DISPENSABLE.keys() & sent.fields.keys() - better.fields.keys():
+                    log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
+            raise
+
+    def _exchange(self, request: dict[str, Any], within_s: float) -> bytes:
+        """Send a request and return the body of a response that is no error. Raises CallError without the key."""
+        until = time.monotonic() + within_s
+        timeout = self._sdk.Timeout(within_s, connect=min(CONNECT_S, within_s))
+        try:
+            with self._send(model=self._model_id, timeout=timeout, **request) as response:
+                body = _read(response.iter_bytes(), until)
+        except self._sdk.APIStatusError as error:
+            raise refusal_in(error.body, error.status_code, error.response.headers, self._secret) from None
+        except Exception as error:
+            kinds = {cls.__name__ for each in (error, error.__cause__) for cls in type(each).__mro__}
+            if not kinds & _FAILURES:
+                raise
+            if kinds & _UNSENT:
+                raise no_connection() from None
+            raise (timed_out(within_s) if kinds & _LATE else connection_lost()) from None
+        if body is None:
+            raise timed_out(within_s) if time.monotonic() >= until else unreadable()
+        if msgspec.json.decode(body, type=_Envelope).error:
+            raise refusal_in(msgspec.json.decode(body), response.status_code, response.headers, self._secret)
+        return body
 
 
-def http_client(sdk: ModuleType, address: Address) -> Any:  # noqa: ANN401 - the SDKs' own kind
+def _http_client(sdk: ModuleType, address: Address) -> Any:  # noqa: ANN401 - the SDKs' own kind
     """Return the SDK's HTTP client for an address. It follows no redirects, so that no key reaches another host.
 
     The SDKs read headers from the environment (an organization, a gateway's token) and send them to any address. This
@@ -53,55 +129,15 @@ def http_client(sdk: ModuleType, address: Address) -> Any:  # noqa: ANN401 - the
                 del request.headers[name]
 
     hooks = {} if address.is_own else {"request": [drop_environment_headers]}
-    direct = (
-        {"http://": None} if address.secret else {}
-    )  # a key in clear text must not leave this machine, so it bypasses any proxy
+    direct = {"http://": None} if address.secret else {}  # a key in clear text must not pass a proxy
     return sdk.DefaultHttpxClient(follow_redirects=False, event_hooks=hooks, mounts=direct)
-
-
-def exchange(
-    sdk: ModuleType,
-    send: Callable[..., AbstractContextManager[Any]],
-    decode: Callable[[bytes], Body],
-    within_s: float,
-    secret: str,
-    **request: Any,  # noqa: ANN401 - what the service's API takes
-) -> Body:
-    """Send a request with one of the SDK's `with_streaming_response` methods and return the decoded body. Raises
-    CallError.
-
-    `secret` is removed from error messages.
-    """
-    until = time.monotonic() + within_s
-    timeout = sdk.Timeout(within_s, connect=min(CONNECT_S, within_s))
-    try:
-        with send(**request, timeout=timeout) as response:
-            body = _read(response.iter_bytes(), until)
-    except sdk.APIStatusError as error:
-        raise refusal_in(error.body, error.status_code, error.response.headers, secret) from None
-    except Exception as error:
-        kinds = {cls.__name__ for each in (error, error.__cause__) for cls in type(each).__mro__}
-        if not kinds & _FAILURES:
-            raise
-        if kinds & _UNSENT:
-            raise no_connection() from None
-        raise (timed_out(within_s) if kinds & _LATE else connection_lost()) from None
-    if body is None:
-        raise timed_out(within_s) if time.monotonic() >= until else unreadable()
-    try:
-        if _envelope(body).error:
-            raise refusal_in(msgspec.json.decode(body), response.status_code, response.headers, secret)
-        return decode(body)
-    except _UNREADABLE:
-        raise unreadable() from None
 
 
 def _read(chunks: Iterable[bytes], until: float) -> bytes | None:
     """Read a body to its end. Returns None if it is too long or takes too long."""
-    parts, size = [], 0
+    body = bytearray()
     for chunk in chunks:
-        parts.append(chunk)
-        size += len(chunk)
-        if size > MAX_BODY_BYTES or time.monotonic() >= until:
+        body += chunk
+        if len(body) > MAX_BODY_BYTES or time.monotonic() >= until:
             return None
-    return b"".join(parts)
+    return bytes(body)

@@ -6,27 +6,16 @@ reason.
 
 from __future__ import annotations
 
-import weakref
 from typing import Any
 
 import msgspec
 
 from quorum.connectors.models.answers import FORM, TOOL, grammar_schema, strict_schema
-from quorum.connectors.models.dialect import Dialect, Wording
-from quorum.connectors.models.http import exchange, http_client
-from quorum.connectors.models.keys import address_of
+from quorum.connectors.models.dialect import Wording
+from quorum.connectors.models.http import HttpProvider
+from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import (
-    UNKNOWN,
-    CallError,
-    Reply,
-    Response,
-    corrected,
-    extra_body_of,
-    name_of,
-    reply_of,
-    tokens_of,
-)
+from quorum.connectors.models.provider import UNKNOWN, CallError, Reply, as_dict, reply_of, tokens_of
 from quorum.connectors.models.refusals import refusal_in, unreadable
 from quorum.schemas.book.book import ModelSettings
 
@@ -65,98 +54,58 @@ class _Completion(msgspec.Struct, frozen=True):
     usage: Any = None
 
 
-_decode = msgspec.json.Decoder(_Completion).decode
-
-
-class ChatCompletions:
+class ChatCompletions(HttpProvider):
     """A model called through the chat completions API."""
 
     name = "openai"
 
-    def __init__(self, settings: ModelSettings) -> None:
-        """Raises BookError or SecretError as `address_of` does."""
-        import openai  # noqa: PLC0415 - slow to import
+    def _endpoint(self, address: Address, options: dict[str, Any]) -> object:
+        query = {"api-version": address.api_version} if address.api_version else None
+        headers = {"api-key": address.secret} if address.api_version and address.secret else None
+        return self._sdk.OpenAI(**options, default_query=query, default_headers=headers).chat.completions
 
-        address = address_of(settings)
-        self._sdk, self._secret = openai, address.secret
-        client = openai.OpenAI(
-            api_key=address.key,
-            base_url=address.url,
-            max_retries=0,
-            http_client=http_client(openai, address),
-            default_query={"api-version": address.api_version} if address.api_version else None,
-            default_headers={"api-key": address.secret} if address.api_version and address.secret else None,
-        )
-        weakref.finalize(self, client.close)  # it keeps connections open
-        self._send = client.chat.completions.with_streaming_response.create
-        self._model_id, self._extra = settings.model_id, extra_body_of(settings)
+    def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
         chosen = {name: getattr(settings, name) for name in ("temperature", "seed", "reasoning_effort")}
         fields = {name: value for name, value in chosen.items() if value is not None}
         strict, bounded = _format_of(strict_schema()), _format_of(grammar_schema())
-        if address.is_own:
-            wording = Wording(fields | {"response_format": strict}, limit="max_completion_tokens")
-        else:  # many other servers ignore that name for the limit
-            wording = Wording(fields | {"response_format": bounded}, plainer_format=strict)
-        self._dialect = Dialect(settings.model_id, wording)
+        if address.is_own:  # many other servers ignore this name for the limit
+            return Wording(fields | {"response_format": strict}, limit="max_completion_tokens")
+        return Wording(fields | {"response_format": bounded}, plainer_format=strict)
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
-        """Send the question once. Raises CallError."""
-        system, user = corrected(rendered, correction)
-        with self._dialect.wording() as wording:
-            completion = exchange(
-                self._sdk,
-                self._send,
-                _decode,
-                within_s,
-                self._secret,
-                model=self._model_id,
-                messages=_messages(f"{system}\n\n{FORM}", user, wording),
-                extra_body=wording.fields | self._extra | {wording.limit: reply_tokens},
+    def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
+        system = f"{prompt.system}\n\n{FORM}"
+        turns = (
+            {"system": system, "user": prompt.user}
+            if wording.has_system_role
+            else {"user": f"{system}\n\n{prompt.user}"}
+        )
+        messages = [{"role": role, "content": content} for role, content in turns.items()]
+        return {"messages": messages, "extra_body": wording.fields | self._extra | {wording.limit: reply_tokens}}
+
+    def _reply(self, body: bytes) -> Reply:
+        completion = msgspec.json.decode(body, type=_Completion)
+        if not completion.choices:
+            raise unreadable()
+        first, tokens = completion.choices[0], _tokens(as_dict(completion.usage))
+        never_ran = not (first.message.text or first.message.refusal or any(tokens))
+        if first.error or first.finish_reason in _BROKEN_OFF or (never_ran and first.finish_reason in (None, "stop")):
+            error, billed = (
+                refusal_in(first.error, 200, secret=self._secret),
+                Reply(prompt_tokens=tokens[0], reply_tokens=tokens[1]),
             )
-        return reply_of(_response_of(completion, self._secret))
+            raise CallError(error.outcome, error.detail, billed, may_retry=error.may_retry)
+        texts = (choice.message.refusal or choice.message.text for choice in completion.choices)
+        return reply_of(texts, (), first.finish_reason, completion.model, tokens, refused=bool(first.message.refusal))
 
 
 def _format_of(schema: dict[str, Any]) -> dict[str, Any]:
     return {"type": "json_schema", "json_schema": {"name": TOOL, "strict": True, "schema": schema}}
 
 
-def _messages(system: str, user: str, wording: Wording) -> list[dict[str, str]]:
-    if wording.has_system_role:
-        return [{"role": "system", "content": system}, {"role": "user", "content": user}]
-    return [{"role": "user", "content": f"{system}\n\n{user}"}]
-
-
-def _response_of(completion: _Completion, secret: str) -> Response:
-    """Return the response. Raises CallError if it reports a failure of the service."""
-    if not completion.choices:
-        raise unreadable()
-    first = completion.choices[0]
-    prompt_tokens, reply_tokens = _tokens(completion.usage if isinstance(completion.usage, dict) else {})
-    never_ran = not (first.message.text or first.message.refusal or prompt_tokens or reply_tokens)
-    if first.error or first.finish_reason in _BROKEN_OFF or (never_ran and first.finish_reason in (None, "stop")):
-        error = refusal_in(first.error, 200, secret=secret)
-        raise CallError(
-            error.outcome,
-            error.detail,
-            may_retry=error.may_retry,
-            prompt_tokens=prompt_tokens,
-            reply_tokens=reply_tokens,
-        )
-    return Response(
-        texts=tuple(choice.message.refusal or choice.message.text for choice in completion.choices),
-        refused=bool(first.message.refusal),
-        stop=name_of(first.finish_reason),
-        model_version=name_of(completion.model),
-        prompt_tokens=prompt_tokens,
-        reply_tokens=reply_tokens,
-    )
-
-
 def _tokens(usage: dict[str, Any]) -> tuple[int, int]:
     """Return the tokens of prompt and reply. Some services count thinking only in the total, or only on its own."""
-    prompt, reply, total = (tokens_of(usage.get(f"{name}_tokens")) for name in ("prompt", "completion", "total"))
-    details = usage.get("completion_tokens_details")
-    thinking = max(tokens_of(each.get("reasoning_tokens")) for each in (usage, details) if isinstance(each, dict))
+    prompt, reply, total = (tokens_of(usage, f"{name}_tokens") for name in ("prompt", "completion", "total"))
+    thinking = max(tokens_of(each, "reasoning_tokens") for each in (usage, usage.get("completion_tokens_details")))
     if thinking > reply != UNKNOWN:  # so the reply's count cannot include it
         reply += thinking
     return prompt, reply if UNKNOWN in (prompt, total) else max(reply, total - prompt)

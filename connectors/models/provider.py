@@ -7,6 +7,9 @@ message contains no key, header or address.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 from hashlib import sha256
 from typing import Any, Literal, Protocol
 
@@ -41,52 +44,41 @@ _WORD = re.compile(r"[A-Za-z_.]{1,64}")
 
 
 class Reply(Record, frozen=True, kw_only=True):
-    """A model's answer."""
+    """What a model replied, and the tokens that are charged for it. If they are UNKNOWN, the worst case is charged."""
 
-    arguments: str
-    """The tool's input or, if no tool was called, the text. Not yet validated."""
-    text: str
+    arguments: str = ""
+    """The tool's input or, if no tool was called, the text. Not yet validated; empty if the call has failed."""
+    text: str = ""
     """Complete text of the reply, without thinking."""
     model_version: str = ""
     """Model version as the provider reports it; empty if it does not."""
     prompt_tokens: int = UNKNOWN
     reply_tokens: int = UNKNOWN
-    stop: str = ""
-    """Stop reason in the provider's own terms."""
 
 
+FREE, LOST = Reply(prompt_tokens=0, reply_tokens=0), Reply()
+"""The replies of a call that was not accepted, and of one for which the model may have run."""
+
+
+@dataclass(eq=False)
 class CallError(Exception):
     """A call that failed."""
 
-    def __init__(
-        self,
-        outcome: Outcome,
-        detail: str,
-        *,
-        may_retry: bool = False,
-        retry_after_s: float = 0.0,
-        prompt_tokens: int = UNKNOWN,
-        reply_tokens: int = UNKNOWN,
-        text: str = "",
-        model_version: str = "",
-        complaint: str = "",
-        is_cut_off: bool = False,
-    ) -> None:
-        """`may_retry` is true if a retry is not charged twice, or if the model may correct its answer; `detail` then
-        tells it what is wrong.
+    outcome: Outcome
+    detail: str
+    reply: Reply = LOST
+    may_retry: bool = False
+    """Whether a retry is not charged twice, or the model may correct its answer; `detail` then says how."""
+    retry_after_s: float = 0.0
+    complaint: str = field(default="", repr=False)
+    """What the service objects to in the request, in lower case. It may contain a key: never show it."""
+    is_cut_off: bool = False
+    """Whether the reply has reached its limit."""
+    is_reworded: bool = False
+    """Whether the next request will avoid what the service has objected to."""
 
-        Token counts are known (0 if the call was not accepted) or UNKNOWN, in which case the worst case is charged.
-        `text` is what the model replied nevertheless, and `is_cut_off` whether it reached the limit of a reply.
-        `complaint` is what the service objects to in the request, in lower case. It may contain a key: never show it.
-        """
-        super().__init__(detail)
-        self.outcome, self.detail = outcome, detail
-        self.may_retry, self.retry_after_s = may_retry, retry_after_s
-        self.prompt_tokens, self.reply_tokens = prompt_tokens, reply_tokens
-        self.text, self.model_version = text, model_version
-        self.complaint, self.is_cut_off = complaint, is_cut_off
-        self.is_reworded = False
-        """Whether the next request will avoid what the service has objected to."""
+    def __post_init__(self) -> None:
+        super().__init__(self.detail)
 
 
 class Provider(Protocol):
@@ -95,7 +87,6 @@ class Provider(Protocol):
     @property
     def name(self) -> str:
         """Provider's name in events."""
-        ...
 
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once and give up after about `within_s` seconds. Raises CallError.
@@ -103,22 +94,6 @@ class Provider(Protocol):
         `correction` explains what was wrong with the previous answer; empty if there was none. `reply_tokens` limits
         the reply.
         """
-        ...
-
-
-class Response(Record, frozen=True, kw_only=True):
-    """A response in the common form of all services."""
-
-    texts: tuple[str, ...] = ()
-    """Text outside the tool's input."""
-    calls: tuple[tuple[str, str], ...] = ()
-    """Name and input of each tool call."""
-    refused: bool = False
-    """Whether the model itself reports a refusal."""
-    stop: str = ""
-    model_version: str = ""
-    prompt_tokens: int = UNKNOWN
-    reply_tokens: int = UNKNOWN
 
 
 _FORCED_TOOL_MODELS = ("claude-3", "claude-haiku-4", "claude-opus-4", "claude-sonnet-4", "amazon.nova")
@@ -135,53 +110,42 @@ REFUSALS = frozenset({"refusal", "content_filter", "content_filtered", "guardrai
 CUTS = frozenset({"max_tokens", "length", "model_length", "model_context_window_exceeded"})
 
 
-def reply_of(response: Response) -> Reply:
-    """Return the reply if the model called our tool exactly once, or wrote a text. Raises CallError otherwise."""
-    texts = filter(None, map(without_thinking, response.texts))
-    text = "\n".join([*texts, *(arguments for _, arguments in response.calls)])
-    outcome, detail = _objection(response, text)
-    if not response.prompt_tokens:  # no prompt is free: a gateway has lost the usage
-        response = replace(response, prompt_tokens=UNKNOWN)
-    if text and not response.reply_tokens:
-        response = replace(response, reply_tokens=UNKNOWN)
-    if outcome is not None:
-        raise CallError(
-            outcome,
-            detail,
-            may_retry=outcome == "unparsable" and response.stop != "model_context_window_exceeded",
-            prompt_tokens=response.prompt_tokens,
-            reply_tokens=response.reply_tokens,
-            text=text,
-            model_version=response.model_version,
-            is_cut_off=response.stop in CUTS,
-        )
-    return Reply(
-        arguments=response.calls[0][1] if response.calls else text,
+def reply_of(
+    texts: Iterable[str],
+    calls: Sequence[tuple[str, str]],
+    stop: object,
+    version: object,
+    tokens: tuple[int, int],
+    *,
+    refused: bool = False,
+) -> Reply:
+    """Return the reply if the model called our tool exactly once, or wrote a text. Raises CallError otherwise.
+
+    `calls` has the name and input of each tool call, and `tokens` the counts of prompt and reply. `stop` and `version`
+    are as the service reports them, and `refused` is whether the model itself reports a refusal.
+    """
+    text, stop = "\n".join([*filter(None, map(without_thinking, texts)), *(each for _, each in calls)]), name_of(stop)
+    reply = Reply(
         text=text,
-        model_version=response.model_version,
-        prompt_tokens=response.prompt_tokens,
-        reply_tokens=response.reply_tokens,
-        stop=response.stop,
+        model_version=name_of(version),
+        prompt_tokens=tokens[0] or UNKNOWN,  # no prompt is free: a gateway has lost the usage
+        reply_tokens=tokens[1] or (UNKNOWN if text else 0),
     )
-
-
-def _objection(response: Response, text: str) -> tuple[Outcome | None, str]:
-    """Return why a response is not an answer, or None and an empty text if it may be one."""
-    if response.refused or response.stop in REFUSALS:
-        return (
-            "refused",
-            f"the model or its provider declines to answer{f' ({response.stop})' if response.stop else ''}",
-        )
-    if response.stop == "pause_turn" or (response.prompt_tokens == response.reply_tokens == 0 and "{" not in text):
-        return "unavailable", "the service replied before the model had answered"
-    if response.stop in CUTS:
-        return "unparsable", "The reply was cut off at max_reply_tokens: think less, and be shorter."
-    if not response.calls and not text.strip():
-        return "unparsable", f"You answered nothing: fill in the form `{TOOL}`, once."
-    if [name for name, _ in response.calls] not in ([], [TOOL]):
-        called = f"{len(response.calls)} tools" if len(response.calls) > 1 else "another tool"
-        return "unparsable", f"You called {called}: call `{TOOL}` once and nothing else."
-    return None, ""
+    failed = partial(CallError, reply=reply, is_cut_off=stop in CUTS)
+    if refused or stop in REFUSALS:
+        raise failed("refused", f"the model or its provider declines to answer{f' ({stop})' if stop else ''}")
+    if stop == "pause_turn" or (tokens == (0, 0) and "{" not in text):
+        raise failed("unavailable", "the service replied before the model had answered")
+    if stop in CUTS:
+        detail = "The reply was cut off at max_reply_tokens: think less, and be shorter."
+    elif not calls and not text.strip():
+        detail = f"You answered nothing: fill in the form `{TOOL}`, once."
+    elif [name for name, _ in calls] not in ([], [TOOL]):
+        called = f"{len(calls)} tools" if len(calls) > 1 else "another tool"
+        detail = f"You called {called}: call `{TOOL}` once and nothing else."
+    else:
+        return replace(reply, arguments=calls[0][1] if calls else text)
+    raise failed("unparsable", detail, may_retry=stop != "model_context_window_exceeded")
 
 
 def corrected(rendered: Rendered, correction: str) -> Rendered:
@@ -224,15 +188,21 @@ def parameters_sha256(settings: ModelSettings) -> str:
 # Shared by the providers
 
 
-def tokens_of(value: object) -> int:
-    """Return a token count that a service reported, or UNKNOWN if it is not valid."""
+def as_dict(value: object) -> dict[str, Any]:
+    """Return a part of a response that should be an object, or an empty one."""
+    return value if isinstance(value, dict) else {}
+
+
+def tokens_of(usage: object, name: str) -> int:
+    """Return a token count that a service reported, or UNKNOWN if it is missing or not valid."""
+    value = as_dict(usage).get(name)
     return value if type(value) is int and 0 <= value <= MAX_TOKENS else UNKNOWN
 
 
 def extra_body_of(settings: ModelSettings) -> dict[str, Any]:
     """Return a model's `extra_body` as JSON values. Raises BookError, because a book from a log was not checked."""
-    for field in reserved_fields(settings.extra_body):
-        raise BookError(f"extra_body must not contain {field!r}")
+    for name in reserved_fields(settings.extra_body):
+        raise BookError(f"extra_body must not contain {name!r}")
     body: dict[str, Any] = json.decode(json.encode(settings.extra_body))
     return body
 
@@ -254,9 +224,7 @@ def quotable(message: object, secret: str = "") -> str:
         return ""
     if len(message) > _READ_CHARS:
         message = message[:_READ_CHARS].rpartition(" ")[0]  # cut at a space, so that no partial key remains at the end
-    text = "".join(
-        filter(str.isprintable, " ".join(message.split()))
-    )  # first, because invisible characters may split a key
+    text = "".join(filter(str.isprintable, " ".join(message.split())))  # invisible characters may split a key
     text = text.replace(secret, "(hidden)") if secret else text
     return _LONG_WORD.sub(_if_name, _KEY_LIKE.sub("(hidden)", text))[:MAX_DETAIL_CHARS]
 

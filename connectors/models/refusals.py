@@ -9,23 +9,12 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterator, Mapping
+from http import HTTPStatus as Status
 
-from quorum.connectors.models.provider import UNKNOWN, CallError, Outcome, error_code_of, quotable
+from quorum.connectors.models.provider import FREE, LOST, CallError, Outcome, as_dict, error_code_of, quotable
 from quorum.connectors.retries import retry_delay_s
 
-_NOT_MODIFIED, _BAD, _NO_KEY, _FORBIDDEN, _MISSING, _TIMEOUT, _TOO_LARGE, _UNFIT = (
-    304,
-    400,
-    401,
-    403,
-    404,
-    408,
-    413,
-    422,
-)
-_NOT_SUCCESS, _NO_CREDIT, _MODEL_FAILED, _LIMITED = 300, 402, 424, 429
-_BROKEN, _BAD_GATEWAY, _GATEWAY_TIMEOUT, _CLOUDFLARE_TIMEOUT = 500, 502, 504, 524
-_COMPLAINING = (_BAD, _UNFIT, _BROKEN)
+_COMPLAINING = (400, 422, 500)
 """Statuses with which servers refuse a field of a request. llama.cpp sends 500 if a chat template does."""
 _COMPLAINT_CHARS = 2_000
 _BAD_OUTPUT = "json_validate_failed"
@@ -33,21 +22,21 @@ _BAD_OUTPUT = "json_validate_failed"
 _RATE_LIMIT = re.compile(r"rate.?limit|too many requests|resource.exhausted", re.IGNORECASE)
 _MESSAGE_FIELDS = ("message", "detail", "loc", "msg", "param", "metadata", "raw")
 _MAX_DEPTH = 6
-_SPENT_FOR_GOOD = "insufficient_quota"
+_NO_CREDIT = "insufficient_quota"
 """OpenAI's code for an account without credit, sent as a rate limit."""
 _FILTERED = ("content_filter", "content_policy_violation")
-_QUOTED = (_BAD, _MISSING, _TOO_LARGE, _UNFIT)
+_QUOTED = (400, 404, 413, 422)
 """Statuses whose messages help to correct a book. The message about a rejected key may quote the key."""
-_WORDS = {
-    _NO_KEY: "the key is not accepted",
-    _NO_CREDIT: "the account has no credit",
-    _FORBIDDEN: "the key may not use this model, or has expired",
-    _MISSING: "there is no such model or address",
-    _TIMEOUT: "the provider gave up on the model",
-    _GATEWAY_TIMEOUT: "the provider gave up on the model",
-    _MODEL_FAILED: "the model failed",
-    _LIMITED: "the provider limits the rate of calls",
+_STATUSES: dict[int, tuple[Outcome, bool, str]] = {
+    401: ("unavailable", False, "the key is not accepted"),
+    402: ("unavailable", False, "the account has no credit"),
+    403: ("unavailable", False, "the key may not use this model, or has expired"),
+    404: ("unavailable", False, "there is no such model or address"),
+    424: ("unavailable", True, "the model failed"),
+    429: ("throttled", False, "the provider limits the rate of calls"),
+    **dict.fromkeys((408, 504, 524), ("timeout", True, "the provider gave up on the model")),
 }
+"""Outcome of a status, whether the model may have run, and what to say."""
 
 
 def refusal(
@@ -57,20 +46,18 @@ def refusal(
 
     Headers are never quoted, the message only if it cannot contain a key, and `secret` never.
     """
-    error_code = error_code_of(code, secret)
+    error_code, is_broken = error_code_of(code, secret), status >= Status.INTERNAL_SERVER_ERROR
+    otherwise = "the provider fails" if is_broken else "the provider does not take the request"
+    outcome, may_have_run, what = _STATUSES.get(status, ("unavailable", False, otherwise))
+    outcome = "refused" if outcome == "unavailable" and error_code in _FILTERED else outcome
     quote = quotable(message, secret) if status in _QUOTED else ""
-    what = _WORDS.get(status, "the provider fails" if status >= _BROKEN else "the provider does not take the request")
-    detail = f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}"
-    outcome = _outcome(status, error_code)
-    unknown = outcome == "timeout" or status == _MODEL_FAILED
     is_about_request = status in _COMPLAINING and outcome != "refused"
     return CallError(
         outcome,
-        detail,
-        may_retry=not unknown and (status >= _BROKEN or status == _LIMITED) and error_code != _SPENT_FOR_GOOD,
+        f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}",
+        LOST if may_have_run else FREE,
+        may_retry=not may_have_run and (is_broken or outcome == "throttled") and error_code != _NO_CREDIT,
         retry_after_s=retry_delay_s(headers or {}, time.time_ns()),
-        prompt_tokens=UNKNOWN if unknown else 0,
-        reply_tokens=UNKNOWN if unknown else 0,
         complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_about_request else "",
     )
 
@@ -82,14 +69,13 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
     """
     error = body[0] if isinstance(body, list) and body else body
     error = error.get("error") or error if isinstance(error, dict) else error
-    fields = error if isinstance(error, dict) else {}
-    message = " ".join(_messages(error))
+    fields, message = as_dict(error), " ".join(_messages(error))
     if fields.get("code") == _BAD_OUTPUT:  # the model has run, so the call is not free
         is_cut_off = str(fields.get("failed_generation")).startswith("max completion tokens")
         return CallError("unparsable", "The reply does not fit the form.", may_retry=True, is_cut_off=is_cut_off)
-    if status < _NOT_SUCCESS:
+    if status < Status.MULTIPLE_CHOICES:
         named = [str(fields.get(name)) for name in ("code", "status", "status_code")]
-        implied = _LIMITED if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else _BAD_GATEWAY
+        implied = 429 if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else 502
         status = next((int(each) for each in named if re.fullmatch("[45][0-9][0-9]", each)), implied)
     return refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
 
@@ -103,17 +89,9 @@ def _messages(error: object, depth: int = 0) -> Iterator[str]:
             yield from _messages(inner, depth + 1)
 
 
-def _outcome(status: int, error_code: str) -> Outcome:
-    if status == _LIMITED:
-        return "throttled"
-    if status in (_TIMEOUT, _GATEWAY_TIMEOUT, _CLOUDFLARE_TIMEOUT):
-        return "timeout"
-    return "refused" if error_code in _FILTERED else "unavailable"
-
-
 def no_connection() -> CallError:
     """Return the error of a call that never reached the provider. It costs nothing."""
-    return CallError("unavailable", "no connection to the provider", may_retry=True, prompt_tokens=0, reply_tokens=0)
+    return CallError("unavailable", "no connection to the provider", FREE, may_retry=True)
 
 
 def timed_out(within_s: float) -> CallError:
@@ -127,7 +105,5 @@ def connection_lost() -> CallError:
 
 
 def unreadable() -> CallError:
-    """Return the error of a successful response with an unexpected body, such as a proxy's page. The model may have
-    run, but this is not its answer.
-    """
+    """Return the error of a success with an unexpected body, such as a proxy's page. The model may have run."""
     return CallError("unavailable", "the body of the answer is not what this kind of service sends")

@@ -20,12 +20,11 @@ from quorum.schemas.venue import Access, Market, OrderReport, Placement, Quote
 
 PAGE = 1000
 RECV_WINDOW_MS = 10_000
-IN_FLIGHT_S = 20
-"""`recvWindow` plus the 10 s that Binance waits for its matching engine."""
 
 
 class _Binance(CcxtVenue):
     BURST_S = 15.0  # limits are per minute
+    IN_FLIGHT_S = 20  # `recvWindow` plus the 10 s that Binance waits for its matching engine
     REFUSALS: ClassVar[Mapping[str, str]] = {
         "relationship of the prices": "would_trigger",
         '"code":-5022': "would_take",
@@ -72,6 +71,7 @@ class _Binance(CcxtVenue):
 class BinanceVenue(_Binance):
     """A spot account: `exchange: binance`."""
 
+    PAGING = PAGE, DAY_MS
     OPTIONS: ClassVar[Mapping[str, object]] = {
         "fetchMarkets": {"types": ["spot"]},
         "fetchCurrencies": False,
@@ -85,9 +85,7 @@ class BinanceVenue(_Binance):
         types = listing["info"]["orderTypes"]
         has_stops = "STOP_LOSS" in types and "TAKE_PROFIT" in types
         has_oco = has_stops and listing["info"]["ocoAllowed"]
-        return replace(
-            super()._market(instrument, listing), has_stops=has_stops, has_oco=has_oco, in_flight_s=IN_FLIGHT_S
-        )
+        return replace(super()._market(instrument, listing), has_stops=has_stops, has_oco=has_oco)
 
     def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
         if len(placements) == 1:
@@ -101,9 +99,6 @@ class BinanceVenue(_Binance):
         )
         rows = {row["clientOrderId"]: self.exchange.parse_order(row, listing) for row in answer["orderReports"]}
         return [self._report(leg.instrument, rows[leg.id]) for leg in placements]
-
-    def _paging(self, instrument: str, method: str) -> tuple[int, int]:
-        return PAGE, DAY_MS
 
     def _trades(self, instrument: str, since_ms: int) -> list[Row]:
         if self._clock() // NS_PER_MS - since_ms > DAY_MS:  # the newest page usually saves a request for each day
@@ -127,7 +122,8 @@ def _leg(name: str, placement: Placement) -> Row:
 class BinanceFuturesVenue(_Binance):
     """A USD-M futures account in one-way mode: `exchange: binanceusdm`."""
 
-    HAS_DERIVATIVES = True
+    HAS_DERIVATIVES = HAS_STOPS = True
+    PAGING = PAGE, 7 * DAY_MS
     OPTIONS: ClassVar[Mapping[str, object]] = {"fetchCurrencies": False, "defaultType": "swap"}
 
     def _access(self) -> Access:
@@ -138,20 +134,14 @@ class BinanceFuturesVenue(_Binance):
             problems.append("the account is in multi-assets mode; choose single-asset mode in the futures preferences")
         return replace(self._permissions("enableFutures"), problems=tuple(problems))
 
-    def _market(self, instrument: str, listing: Row) -> Market:
-        return replace(super()._market(instrument, listing), has_stops=True, in_flight_s=IN_FLIGHT_S)
-
     def prepare(self, instrument: Instrument) -> None:
-        with self._connected():
-            self._prepare(instrument)
-
-    def _prepare(self, instrument: Instrument) -> None:
         """Change only what differs: Binance refuses to set the margin mode while a stop rests."""
-        (current,) = self.exchange.fapiPrivateGetSymbolConfig({"symbol": self._listings[instrument.id]["id"]})
-        if not current["marginType"].lower().startswith(instrument.margin_mode):
-            self.exchange.set_margin_mode(instrument.margin_mode, self._symbol(instrument.id))
-        if int(current["leverage"]) != instrument.leverage:
-            self.exchange.set_leverage(instrument.leverage, self._symbol(instrument.id))
+        with self._connected():
+            (current,) = self.exchange.fapiPrivateGetSymbolConfig({"symbol": self._listings[instrument.id]["id"]})
+            if not current["marginType"].lower().startswith(instrument.margin_mode):
+                self.exchange.set_margin_mode(instrument.margin_mode, self._symbol(instrument.id))
+            if int(current["leverage"]) != instrument.leverage:
+                self.exchange.set_leverage(instrument.leverage, self._symbol(instrument.id))
 
     def _cancel(self, placement: Placement, venue_order: str) -> None:
         if placement.trigger_price:
@@ -183,9 +173,6 @@ class BinanceFuturesVenue(_Binance):
             status = "open" if row["status"] == "closed" else row["status"]
             row = row | {"id": f"algo-{row['id']}", "filled": 0, "status": status}
         return super()._report(instrument, row)
-
-    def _paging(self, instrument: str, method: str) -> tuple[int, int]:
-        return PAGE, 7 * DAY_MS
 
     def _balances(self) -> tuple[dict[str, Decimal], dict[str, Decimal]]:
         """Return wallet balances. ccxt's totals include unrealized profit."""

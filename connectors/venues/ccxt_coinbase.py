@@ -16,8 +16,6 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.venue import Access, Market, OrderReport, Placement
 
 PAGE = 250
-IN_FLIGHT_S = 130
-"""An order has no deadline, but its token expires after 120 s."""
 STOP_ROOM = Decimal("0.05")
 """Share of the trigger price by which a stop's limit lies beyond it."""
 _FAILURE = re.compile(r'"(?:error|\w+_failure_reason)":\s*"(?!UNKNOWN)([A-Z_]+)"')
@@ -28,6 +26,8 @@ class CoinbaseVenue(CcxtVenue):
 
     OPTIONS: ClassVar[Mapping[str, object]] = {"fetchBalance": "v3PrivateGetBrokerageAccounts"}  # v2 reads one page
     BURST_S = 0.5
+    HAS_STOPS = True
+    IN_FLIGHT_S = 130  # an order has no deadline, but its token expires after 120 s
     REFUSALS: ClassVar[Mapping[str, str]] = {
         "INSUFFICIENT_FUND": "funds",
         "LAST_TRADE_PRICE": "would_trigger",
@@ -48,7 +48,7 @@ class CoinbaseVenue(CcxtVenue):
     def _market(self, instrument: str, listing: Row) -> Market:
         if not listing["spot"]:
             raise ccxt.NotSupported(f"{instrument} is not a spot market")
-        return replace(super()._market(instrument, listing), has_stops=True, in_flight_s=IN_FLIGHT_S)
+        return super()._market(instrument, listing)
 
     def _with_fees(self, market: Market) -> Market:
         listing = self._listings[market.instrument]  # ccxt loads the account's fee tier with the markets

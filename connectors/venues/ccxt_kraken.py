@@ -24,6 +24,7 @@ class KrakenVenue(CcxtVenue):
     """A spot account: `exchange: kraken`."""
 
     BURST_S = 36.0  # the lowest tier allows 15 calls at once and one more every 3 s
+    HAS_STOPS = True
     REFUSALS: ClassVar[Mapping[str, str]] = {
         "cl_ord_id not unique": "duplicate",
         "Post only order": "would_take",
@@ -58,7 +59,7 @@ class KrakenVenue(CcxtVenue):
         if listing["info"].get("status") == "reduce_only":  # to ccxt it is inactive
             market = replace(market, status="trading")
         # ccxt counts decimals, and so misses a tick such as 0.05.
-        return replace(market, has_stops=True, tick_size=exact(listing["info"].get("tick_size") or market.tick_size))
+        return replace(market, tick_size=exact(listing["info"].get("tick_size") or market.tick_size))
 
     def _params(self, placement: Placement) -> Row:
         now_ms = self._clock() // NS_PER_MS

@@ -1,4 +1,6 @@
-"""Any ccxt exchange as a `Venue`, through ccxt's unified methods. Named exchanges override the underscored methods.
+"""Any ccxt exchange as a `Venue`, through ccxt's unified methods.
+
+A named exchange is a subclass. It sets the constants, and overrides underscored methods where those do not suffice.
 
 This class assumes little. It rests no stops, since exchanges differ in how a triggered stop can be traced, and it looks
 orders up in the order lists, since many `fetch_order` methods ignore the client id and answer "not found".
@@ -19,11 +21,13 @@ from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_client import Client, exact
 from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import (
+    IN_FLIGHT_S,
     Access,
     FundingReport,
     Holdings,
@@ -47,7 +51,7 @@ COLLAR = Decimal("1.005")
 _STATUSES: dict[str, Any] = {"closed": "filled", "canceled": "canceled", "expired": "expired", "rejected": "rejected"}
 
 
-class CcxtVenue:
+class CcxtVenue(Venue):
     """An account at a ccxt exchange. The constructor connects to nothing; it raises VenueError if it is unsuitable."""
 
     OPTIONS: ClassVar[Mapping[str, object]] = {}
@@ -56,6 +60,11 @@ class CcxtVenue:
     """Kind of refusal by a part of the exchange's message, where ccxt's class of error is too coarse."""
     HAS_DERIVATIVES: ClassVar[bool] = False
     """They need a named adapter, because ccxt unifies neither margin modes nor the sign of funding."""
+    HAS_STOPS: ClassVar[bool] = False
+    IN_FLIGHT_S: ClassVar[int] = IN_FLIGHT_S
+    """As in `Market`."""
+    PAGING: ClassVar[tuple[int, int] | None] = None
+    """The most rows and the longest span in ms that one request may ask for, if ccxt does not know them."""
     BURST_S: ClassVar[float] = 0.0
     """Seconds' worth of the rate limit that may be used at once."""
 
@@ -97,9 +106,6 @@ class CcxtVenue:
     def markets(self) -> list[Market]:
         with self._connected(reload=True):
             return [self._with_fees(market) for market in self._markets.values()]
-
-    def prepare(self, instrument: Instrument) -> None:
-        """Do nothing: spot has no leverage to set."""
 
     def quote(self, instrument: str) -> Quote:
         with self._connected():
@@ -252,7 +258,8 @@ class CcxtVenue:
             max_quantity=exact((listing["limits"].get("market") or {}).get("max") or 0),
             min_notional=exact(listing["limits"]["cost"]["min"] or 0),
             multiplier=exact(listing["contractSize"] or 1),
-            has_stops=False,
+            has_stops=self.HAS_STOPS,
+            in_flight_s=self.IN_FLIGHT_S,
             has_reduce_only=not listing["spot"],
             status="suspended" if listing["active"] is False else "trading",
         )
@@ -339,14 +346,13 @@ class CcxtVenue:
     def _trades(self, instrument: str, since_ms: int) -> list[Row]:
         return self._history("fetchMyTrades", instrument, since_ms)
 
-    def _paging(self, instrument: str, method: str) -> tuple[int, int]:
-        """Return the most rows and the longest span in ms that one request may ask for."""
-        feature = self._feature(instrument, method)
-        return min(feature.get("limit") or 50, 1000), (feature.get("untilDays") or 7) * DAY_MS
-
     def _history(self, method: str, instrument: str, since_ms: int) -> list[Row]:
         """Read a list from a time on. A span that fills a page is halved, whichever end the exchange cuts off."""
-        limit, span_ms = self._paging(instrument, method)
+        feature = self._feature(instrument, method)
+        limit, span_ms = self.PAGING or (
+            min(feature.get("limit") or 50, 1000),
+            (feature.get("untilDays") or 7) * DAY_MS,
+        )
         now_ms = self._clock() // NS_PER_MS + (self._skew_ms or 0)
 
         def read(start: int, end: int) -> list[Row]:

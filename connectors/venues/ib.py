@@ -16,6 +16,7 @@ from ib_async import Contract, ExecutionFilter, Order
 from ib_async.util import UNSET_DOUBLE
 
 from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.protocol import Venue
 from quorum.connectors.venues.tws import Messages, Tws
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.account import Account
@@ -23,7 +24,6 @@ from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import (
     Access,
-    FundingReport,
     Holdings,
     Market,
     OrderReport,
@@ -58,8 +58,8 @@ CANCEL_OTHERS_WITH_BLOCK = 1
 ADDED_LIQUIDITY = 1
 
 
-class IbVenue:
-    """Implements `Venue`. The key of the credentials is the account number, optional for a lone paper account."""
+class IbVenue(Venue):
+    """The key of the credentials is the account number, optional for a lone paper account."""
 
     def __init__(
         self,
@@ -108,9 +108,6 @@ class IbVenue:
             )
             for instrument, details in self._details.items()
         ]
-
-    def prepare(self, instrument: Instrument) -> None:
-        """Do nothing: IB sets margins itself."""
 
     def quote(self, instrument: str) -> Quote:
         """Return the best bid and ask. Delayed prices do not count."""
@@ -204,10 +201,6 @@ class IbVenue:
                 )
             )
         return found
-
-    def funding(self, instrument: str, since: int) -> list[FundingReport]:
-        """Return nothing: these contracts pay no funding."""
-        return []
 
     def holdings(self) -> Holdings:
         """Return cash by currency, and positions."""

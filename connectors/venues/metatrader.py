@@ -22,13 +22,13 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import (
     Access,
-    FundingReport,
     Holdings,
     Market,
     OrderReport,
@@ -69,8 +69,8 @@ REFUSALS: dict[int, Literal["busy", "funds", "invalid"]] = {
 """Any other return code, such as 10012 (timeout) or 10031 (no connection), leaves the outcome unknown."""
 
 
-class MetaTraderVenue:
-    """Implements `Venue`. The key of the credentials is the bridge's token."""
+class MetaTraderVenue(Venue):
+    """The key of the credentials is the bridge's token."""
 
     def __init__(
         self,
@@ -126,9 +126,6 @@ class MetaTraderVenue:
                 )
             )
         return found
-
-    def prepare(self, instrument: Instrument) -> None:
-        """Do nothing: the broker sets the leverage."""
 
     def quote(self, instrument: str) -> Quote:
         """Return the best bid and ask, unless their time shows a closed market or a wrong time zone."""
@@ -223,10 +220,6 @@ class MetaTraderVenue:
             if self._utc(deal["time_msc"] + 1) > since
         ]
 
-    def funding(self, instrument: str, since: int) -> list[FundingReport]:
-        """Return nothing: swaps come with the deals."""
-        return []
-
     def holdings(self) -> Holdings:
         """Return the balance and the positions."""
         account, positions = self._call("account_info"), dict.fromkeys(self._names.values(), Decimal(0))
@@ -234,9 +227,6 @@ class MetaTraderVenue:
             if each["symbol"] in self._names:
                 positions[self._names[each["symbol"]]] += -each["volume"] if each["type"] else each["volume"]
         return Holdings(balances={account["currency"]: account["balance"]}, positions=positions)
-
-    def close(self) -> None:
-        """Do nothing: each call has its own connection."""
 
     def _request(self, placement: Placement) -> dict[str, Any] | Refusal:
         """Translate an order. MetaTrader refuses a pending order that the market has reached, whatever its type."""

@@ -25,9 +25,8 @@ class Venue(Protocol):
     Any method raises VenueError if the outcome is unknown. The next call reconnects if it must.
     """
 
-    @property
-    def instruments(self) -> Sequence[Instrument]:
-        """The instruments that it was opened for, as the book describes them."""
+    instruments: Sequence[Instrument]
+    """The instruments that it was opened for, as the book describes them."""
 
     def access(self) -> Access:
         """Check the key and the clock."""
@@ -36,7 +35,7 @@ class Venue(Protocol):
         """Read the current trading filters of each instrument, leaving out those that the venue does not list."""
 
     def prepare(self, instrument: Instrument) -> None:
-        """Set the leverage and margin mode that the book names."""
+        """Set the leverage and margin mode that the book names. By default, the venue offers no choice."""
 
     def quote(self, instrument: str) -> Quote:
         """Return the best bid and ask."""
@@ -60,7 +59,8 @@ class Venue(Protocol):
         """Return all trades from a time on, reading as many pages as it takes."""
 
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
-        """Return all funding payments from a time on."""
+        """Return all funding payments from a time on. By default, there are none."""
+        return []
 
     def holdings(self) -> Holdings:
         """Return balances and positions. A delisted instrument is no reason to fail."""

@@ -19,7 +19,7 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.connectors.models.budget import ALL, CapAlert, CappedBudget, OverBudgetError
 from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost, readable
-from quorum.connectors.models.provider import CallError
+from quorum.connectors.models.provider import FREE, CallError
 from quorum.connectors.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.voters import BudgetSettings
@@ -188,7 +188,7 @@ class Reader:
         """Score the texts of an hour. Raises OverBudgetError, or the CallError of the first call that fails."""
         now = self._clock()
         if not self._circuit.admits(now):
-            raise CallError("unavailable", f"circuit open: {self._circuit.reason}", prompt_tokens=0)
+            raise CallError("unavailable", f"circuit open: {self._circuit.reason}", FREE)
         calls = [texts[n : n + MAX_TEXTS] for n in range(0, len(texts), MAX_TEXTS)]
         hold = budget.reserve(NAME, sum(map(cost, calls), NOTHING), now)
         day = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
@@ -202,7 +202,7 @@ class Reader:
                 paid += cost(call)
                 scores += self._scorer.scores(call, until - time.monotonic())
         except CallError as error:
-            if error.prompt_tokens == 0:  # the call was not accepted, so it is free
+            if error.reply == FREE:  # the call was not accepted, so it is free
                 paid -= cost(call)
             outside = error.outcome in ("throttled", "timeout", "unavailable")
             self._circuit.ended(id, worked=False if outside else None, now=self._clock())

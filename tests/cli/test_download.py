@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorum.connectors.backfill import venue
+from quorum.connectors.feeds.venue import TRAITS
 from quorum.schemas.base import NS_PER_MS
 from tests.cli.commands import CommandResult, quorum, refusal
 from tests.connectors.backfill.exchanges import Market, serving
@@ -123,7 +124,7 @@ def test_rejects_a_bad_option_in_one_sentence(options: tuple[str, ...], message:
 
 
 def test_rejects_trades_that_could_be_lost_between_pages(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(venue, "NUMBERED", ())
+    monkeypatch.delitem(TRAITS, "binance")
     error = refusal(
         "data", "download", "trades", "--exchange", "binance", "--symbol", "BTC/USDT", *DAY, "--into", served[1]
     )

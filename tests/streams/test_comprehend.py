@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from quorum.connectors.models.comprehend import cost
-from quorum.connectors.models.provider import CallError
+from quorum.connectors.models.provider import FREE, CallError
 from quorum.connectors.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.checks import check
@@ -23,7 +23,7 @@ from tests.connectors.processed.trades import AT
 HOUR_NS = 3_600_000_000_000
 UNIT = Decimal("0.0001")
 TEXT_USD = 3 * UNIT
-UNREACHABLE = CallError("unavailable", "nobody there", prompt_tokens=0)
+UNREACHABLE = CallError("unavailable", "nobody there", FREE)
 CUT = CallError("unavailable", "cut")
 
 

@@ -11,7 +11,7 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import CallError, Reply
+from quorum.connectors.models.provider import FREE, CallError, Reply
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import encode
@@ -156,7 +156,7 @@ class Provider:
         kernel, rng = self._kernel, self._kernel.rng
         symptom = self._errors.draw("model errors", "model hangs", "model throttles", "model talks nonsense")
         if symptom == "model throttles":
-            raise CallError("throttled", "slow down", may_retry=True, prompt_tokens=0, reply_tokens=0)
+            raise CallError("throttled", "slow down", FREE, may_retry=True)
         self.paid_calls += 1
         kernel.point("model call")
         kernel.sleep(within_s * 3 if symptom == "model hangs" else rng.uniform(0.2, 4))

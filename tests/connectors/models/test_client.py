@@ -15,7 +15,7 @@ import pytest
 
 from quorum.connectors.models import client, deadline
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import CallError, Reply
+from quorum.connectors.models.provider import FREE, CallError, Reply
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.book.book import ModelSettings
@@ -84,7 +84,7 @@ def test_an_answer_is_charged_by_the_reported_token_usage() -> None:
 
 
 def test_a_question_makes_at_most_two_calls() -> None:
-    throttled = CallError("throttled", "", may_retry=True, prompt_tokens=0, reply_tokens=0)
+    throttled = CallError("throttled", "", FREE, may_retry=True)
     for script in ([UNFIT_REPLY], [throttled], [throttled, UNFIT_REPLY], [UNFIT_REPLY, throttled]):
         answer, desk, stub = ask(*script)
         failed(answer)

@@ -78,7 +78,7 @@ def test_an_error_or_incomplete_answer_fails_without_a_retry(
     server.plays([response])
     with pytest.raises(CallError) as caught:
         Comprehend().scores(["one", "two"], PATIENCE_S)
-    assert (caught.value.outcome, caught.value.prompt_tokens == 0) == (outcome, is_free)
+    assert (caught.value.outcome, caught.value.reply.prompt_tokens == 0) == (outcome, is_free)
     assert len(server.requests) == 1
 
 
@@ -99,14 +99,14 @@ def test_a_slow_answer_times_out(server: Server, response: Response) -> None:
 def test_sends_nothing_if_no_time_is_left(server: Server) -> None:
     with pytest.raises(CallError, match="no time is left") as caught:
         Comprehend().scores(["one"], 0.0)
-    assert (caught.value.outcome, caught.value.prompt_tokens, server.requests) == ("timeout", 0, [])
+    assert (caught.value.outcome, caught.value.reply.prompt_tokens, server.requests) == ("timeout", 0, [])
 
 
 def test_a_refused_connection_costs_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ENDPOINT_URL_COMPREHEND", "http://127.0.0.1:9")
     with pytest.raises(CallError, match="no connection") as caught:
         Comprehend().scores(["one"], PATIENCE_S)
-    assert caught.value.prompt_tokens == 0
+    assert caught.value.reply.prompt_tokens == 0
 
 
 @pytest.mark.parametrize(

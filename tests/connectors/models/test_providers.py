@@ -177,7 +177,7 @@ def test_a_prompt_blocked_by_a_content_filter_is_refused_at_no_cost(server: Serv
     server.plays([made({"error": {"message": "Filtered.", "code": "content_filter"}}, 400)])
     with pytest.raises(CallError) as refused:
         provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
-    assert (refused.value.outcome, refused.value.may_retry, refused.value.prompt_tokens) == ("refused", False, 0)
+    assert (refused.value.outcome, refused.value.may_retry, refused.value.reply.prompt_tokens) == ("refused", False, 0)
 
 
 def test_implausible_token_usage_counts_as_unknown(server: Server) -> None:

@@ -62,7 +62,10 @@ def build_bar(
     latest bar.
     """
     if kind == BAR:
-        return _add_bar(g, number // NS_PER_S, int(values[i, 5]) // NS_PER_S, values, i, bar_s)
+        if values[i, 5] == bar_s * NS_PER_S:
+            latest, is_new = add_full_bar(g, number // NS_PER_S, values, i, bar_s)
+            return latest, False, is_new
+        return _add_part(g, number // NS_PER_S, int(values[i, 5]) // NS_PER_S, values, i, bar_s)
     price = price_of(kind, values, i)
     feed, volume = (FROM_TRADES, values[i, 1]) if kind == TRADE else (FROM_QUOTES, 0.0)
     is_open = feed == g.feed and g.is_open != 0.0
@@ -77,16 +80,21 @@ def build_bar(
 
 
 @inlined
-def _add_bar(g: Forming, at: int, length_s: int, values: Floats, i: int, bar_s: int) -> tuple[Forming, bool, bool]:
-    """Add a bar that opened at `at`. One that is repeated, late, or no whole part of the book's length is ignored."""
+def add_full_bar(g: Forming, at: int, values: Floats, i: int, bar_s: int) -> tuple[Forming, bool]:
+    """Add a bar of the book's length that opened at `at`. Return the latest bar, and whether this one was new."""
+    end, v = float(at + bar_s), values
+    if end > g.done_until:
+        return Forming(v[i, 0], v[i, 1], v[i, 2], v[i, 3], v[i, 4], float(at), 0.0, end, FROM_BARS), True
+    if end == g.done_until:  # ticks or parts may have just built it, and the next will come from this feed
+        return Forming(g.open, g.high, g.low, g.close, g.volume, g.time, 0.0, end, FROM_BARS), False
+    return g, False
+
+
+@inlined
+def _add_part(g: Forming, at: int, length_s: int, values: Floats, i: int, bar_s: int) -> tuple[Forming, bool, bool]:
+    """Add a bar of another length. It is ignored if it is repeated, late, or no whole part of the book's length."""
     first, high, low, close, volume = values[i, 0], values[i, 1], values[i, 2], values[i, 3], values[i, 4]
     end = float(at + length_s)
-    if length_s == bar_s:
-        if end > g.done_until:
-            return Forming(first, high, low, close, volume, float(at), 0.0, end, FROM_BARS), False, True
-        if end == g.done_until:  # ticks or parts have just built it, and the next will come from this feed
-            return Forming(g.open, g.high, g.low, g.close, g.volume, g.time, 0.0, end, FROM_BARS), False, False
-        return g, False, False
     if g.feed > FROM_SHORTER_BARS or bar_s % length_s or at < g.done_until:
         return g, False, False
     start = float(at - at % bar_s)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from math import sqrt
 
-from quorum.agents.common.bars import build_bar, price_of
+from quorum.agents.common.bars import add_full_bar, build_bar, price_of
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.records import Closed, Row, Settings, row_of, settings_of, store_row
 from quorum.agents.frame import BAR, Floats
@@ -104,13 +104,16 @@ def learn(rows: Floats, k: int, bars: Floats, settings: Floats) -> None:
 def step(row: Row, kind: int, number: int, occurred_at: int, values: Floats, i: int, settings: Settings) -> Row:
     """Apply the market event whose values are in row `i`. It sets the price, unless it is a repeated or late bar."""
     g, closed, bar_s = row.forming, row.closed, int(settings.bar_s)
+    if kind == BAR and values[i, 5] == bar_s * NS_PER_S:  # the usual bar, kept apart for speed
+        latest, is_new = add_full_bar(g, number // NS_PER_S, values, i, bar_s)
+        if is_new:
+            return Row(latest.close, 1.0, close_bar(closed, latest.high, latest.low, latest.close, settings), latest)
+        return Row(row.price, 0.0, closed, latest)
     latest, closes_earlier, closes_latest = build_bar(g, kind, number, occurred_at, values, i, bar_s)
     if closes_earlier:
         closed = close_bar(closed, g.high, g.low, g.close, settings)
     if closes_latest:
         closed = close_bar(closed, latest.high, latest.low, latest.close, settings)
-    elif kind == BAR and values[i, 5] == bar_s * NS_PER_S:
-        return Row(row.price, 0.0, closed, latest)
     return Row(price_of(kind, values, i), 1.0 if closes_earlier or closes_latest else 0.0, closed, latest)
 
 

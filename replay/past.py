@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from quorum.agents.common.indicators import learn
+from quorum.agents.common.indicators import REGIME_BARS, learn
 from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats, Frame
@@ -42,7 +42,7 @@ class Past:
         """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
         book, market, periods = desk.book, desk.market, desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
-        longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, periods.regime_bars)
+        longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
         for k, bars in enumerate(self._latest(periods.bar_s, longest)[1]):
             if len(bars):
                 learn(market.state.rows, k, bars, market.settings)

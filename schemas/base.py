@@ -58,6 +58,10 @@ class Event(Record, frozen=True, kw_only=True, tag_field="type", tag=True):
     v: PositiveInt = 1
     """Schema version of this event type; left off the wire while it is 1."""
 
+    def contradiction(self) -> tuple[str, str] | None:
+        """Return a field that is within its bounds but invalid in this event, and why; None if there is none."""
+        return None
+
 
 _BLAKE2B_128 = blake2b(digest_size=16)
 

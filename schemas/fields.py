@@ -29,6 +29,8 @@ MAX_INSTRUMENTS = 10_000
 """Maximum number of instruments in a book."""
 MAX_BLOB_BYTES = 700_000
 """Maximum size of binary data. In base64, it stays below the limit of a record."""
+MAX_PROMPT_BYTES = 900_000
+"""Maximum size of an encoded prompt, so that the request fits into a record."""
 MAX_ITEMS = 100
 """Maximum number of items in a list or map."""
 MAX_BARS = 5_000

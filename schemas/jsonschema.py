@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from functools import cache
-from typing import Any, NamedTuple, cast
+from typing import Any
 
 import msgspec
 from msgspec import inspect
 
-from quorum.schemas.base import Event, Record
+from quorum.schemas.base import Event
 from quorum.schemas.codec import version_of
 from quorum.schemas.fields import (
     ANY_DECIMAL,
@@ -27,13 +26,14 @@ from quorum.schemas.fields import (
     Length,
     Range,
 )
+from quorum.schemas.values import annotated, struct_of
 
 Docs = Mapping[str, str]
 Schema = dict[str, Any]
 
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 _FRACTION = r"[.][0-9]{1,40}"
-_NEGATIVE_POWER = r"(E-[1-9][0-9]?)?"
+_MAX_BASE64_CHARS = -(-MAX_BLOB_BYTES // 3) * 4
 _UNITS = {
     "_at": "ns since 1970-01-01, UTC",
     "until": "ns since 1970-01-01, UTC",
@@ -46,80 +46,43 @@ _ONE_LINE = r"^[^\x00-\x1f\x7f]*$"
 _LINES = r"^[^\x00-\x08\x0b\x0c\x0e-\x1f\x7f]*$"
 
 
-class Kind(NamedTuple):
-    """A kind of value: its JSON Schema, and the records that it contains."""
-
-    schema: Schema
-    parts: tuple[type[Record], ...] = ()
-
-
 def schema_of(event: type[Event], docs: Docs) -> Schema:
     """Return the JSON Schema (draft 2020-12) of an event type."""
-    version = version_of(event)
-    schema = {
-        "$schema": _DIALECT,
-        "$id": f"urn:quorum:event:{event.__name__}:{version}",
-        "title": event.__name__,
-        **_object(event, docs),
-    }
-    about = _description(event, "v", docs)
-    if version == 1:
-        schema["properties"]["v"] = {"const": 1, "default": 1, **about}
-    else:
-        schema["properties"]["v"] = {"const": version, **about}
-        schema["required"].append("v")
-    parts = _parts(event)
-    if parts:
-        schema["$defs"] = {part.__name__: _object(part, docs) for part in parts}
-    return schema
+    version, name, parts = version_of(event), event.__name__, list[type]()
+    schema = {"$schema": _DIALECT, "$id": f"urn:quorum:event:{name}:{version}", "title": name}
+    whole = schema | _object(event, docs, parts)
+    definitions = {part.__name__: _object(part, docs, parts) for part in parts}  # `parts` grows meanwhile
+    return whole | ({"$defs": definitions} if definitions else {})
 
 
-def _parts(record: type[Record]) -> tuple[type[Record], ...]:
-    """Return the records that a record contains, at any depth, each once."""
-    direct = [part for field in _fields(record) for part in _kind(field.type).parts]
-    return tuple(dict.fromkeys(each for part in direct for each in (part, *_parts(part))))
+def _object(record: type, docs: Docs, parts: list[type]) -> Schema:
+    """Return the schema of a record, and add the records that it contains to `parts`."""
+    struct = struct_of(record)
+    properties: Schema = {struct.tag_field: {"const": struct.tag}} if struct.tag_field else {}
+    required = [*properties, *(field.name for field in struct.fields if field.required)]
+    for field in struct.fields:
+        value = _value(field.type, parts)
+        if field.name == "v" and issubclass(record, Event):
+            value = {"const": version_of(record)}
+            required += ["v"] if value["const"] > 1 else []
+        if field.default is not msgspec.NODEFAULT:
+            value["default"] = msgspec.to_builtins(field.default)
+        unit = next((f"Unit: {unit}." for end, unit in _UNITS.items() if field.name.endswith(end)), "")
+        about = f"{field_doc(record, field.name, docs)} {unit}".strip()
+        properties[field.name] = value | given(description=about or None)
+    return object_schema(docs[record.__name__], properties, required)
 
 
-def _object(record: type[Record], docs: Docs) -> Schema:
-    tag = _struct(record)
-    properties: Schema = {tag.tag_field: {"const": tag.tag}} if tag.tag_field else {}
-    required = [tag.tag_field] if tag.tag_field else []
-    for field in _fields(record):
-        properties[field.name] = {
-            **_kind(field.type).schema,
-            **_default(field),
-            **_description(record, field.name, docs),
-        }
-        if field.required:
-            required.append(field.name)
-    return {
-        "description": docs[record.__name__],
-        "type": "object",
-        "properties": properties,
-        "required": required,
-        "additionalProperties": False,
-    }
+def object_schema(description: str, properties: Schema, required: list[str]) -> Schema:
+    """Return the schema of an object that has no other properties than these."""
+    return given(
+        description=description, type="object", properties=properties, required=required, additionalProperties=False
+    )
 
 
-def _fields(record: type[Record]) -> tuple[inspect.Field, ...]:
-    return _struct(record).fields
-
-
-@cache
-def _struct(record: type[Record]) -> inspect.StructType:
-    return cast("inspect.StructType", inspect.type_info(record))
-
-
-def _default(field: inspect.Field) -> Schema:
-    if field.required or field.default is msgspec.NODEFAULT:
-        return {}
-    return {"default": msgspec.to_builtins(field.default)}
-
-
-def _description(record: type[Record], field: str, docs: Docs) -> Schema:
-    unit = _unit(field)
-    about = [field_doc(record, field, docs), f"Unit: {unit}." if unit else ""]
-    return {"description": " ".join(filter(None, about))} if any(about) else {}
+def given(**keywords: object) -> Schema:
+    """Return the keywords that have a value."""
+    return {name: value for name, value in keywords.items() if value is not None}
 
 
 def field_doc(record: type, field: str, docs: Docs) -> str:
@@ -128,113 +91,54 @@ def field_doc(record: type, field: str, docs: Docs) -> str:
     return next((docs[name] for name in names if name in docs), "")
 
 
-def _unit(field: str) -> str:
-    """Return the unit of a field, according to the end of its name; an empty string if it has none."""
-    return next((unit for end, unit in _UNITS.items() if field.endswith(end)), "")
+def _value(field: inspect.Type, parts: list[type]) -> Schema:
+    kind, extra = annotated(field)
+    match kind:
+        case inspect.StructType(cls=part):
+            parts += [] if part in parts else [part]
+            return {"$ref": f"#/$defs/{part.__name__}"}
+        case inspect.UnionType(types=types):
+            return {"anyOf" if kind.includes_none else "oneOf": [_value(each, parts) for each in types]}
+        case inspect.VarTupleType(item_type=item):
+            return given(type="array", items=_value(item, parts), maxItems=extra.get("items", MAX_ITEMS))
+        case inspect.DictType(key_type=key, value_type=item):
+            names, values, most = _value(key, parts), _value(item, parts), extra.get("items", MAX_ITEMS)
+            return given(type="object", propertyNames=names, additionalProperties=values, maxProperties=most)
+    return _SCALARS[type(kind)](kind, extra)
 
 
-def _kind(kind: inspect.Type) -> Kind:
-    if isinstance(kind, inspect.Metadata):
-        return _BUILDERS[type(kind.type)](kind.type, kind.extra or {})
-    return _BUILDERS[type(kind)](kind, {})
+def _number(name: str, bounds: Range) -> Schema:
+    low, high = (None if abs(bound) == MAX_FLOAT else bound for bound in (bounds.low, bounds.high))
+    limits = given(minimum=low, maximum=high)
+    return {"type": name, **({"anyOf": [{"const": 0}, limits]} if bounds.or_zero else limits)}
 
 
-def _int_kind(bounds: Range) -> Kind:
-    limits = {"anyOf": [{"const": 0}, _limits(bounds)]} if bounds.or_zero else _limits(bounds)
-    return Kind({"type": "integer", **limits})
-
-
-def _limits(bounds: Range) -> Schema:
-    limits: Schema = {}
-    if bounds.low != -MAX_FLOAT:
-        limits["minimum"] = bounds.low
-    if bounds.high != MAX_FLOAT:
-        limits["maximum"] = bounds.high
-    return limits
-
-
-def _decimal_kind(bounds: Range) -> Kind:
+def _decimal(bounds: Range) -> Schema:
+    """Return a pattern for a range whose bounds are powers of ten. The lower one may also be 0, or minus the upper."""
+    least, most = -Decimal(repr(bounds.low)).adjusted(), Decimal(repr(bounds.high)).adjusted()
+    whole, highest = rf"[1-9][0-9]{{0,{most - 1}}}", rf"10{{{most}}}([.]0{{1,40}})?"
+    if bounds.low <= 0:
+        pattern = rf"(0|{whole})({_FRACTION})?(E-[1-9][0-9]?)?|{highest}"
+    else:
+        powers = "|".join(map(str, range(1, least + 1)))
+        small = rf"0[.]0{{0,{least - 1}}}[1-9][0-9]{{0,39}}|[1-9]({_FRACTION})?E-({powers})"
+        pattern = rf"{whole}({_FRACTION})?|{highest}|{small}"
     sign = "-?" if bounds.low < 0 else ""
-    pattern = _zero_or_more(bounds.high) if bounds.low <= 0 else _not_below(bounds.low, bounds.high)
-    schema = {"type": "string", "format": "decimal", "pattern": f"^{sign}({pattern})$", "$comment": bounds.allows}
-    return Kind(schema)
+    return {"type": "string", "format": "decimal", "pattern": f"^{sign}({pattern})$", "$comment": bounds.allows}
 
 
-def _zero_or_more(high: float) -> str:
-    """Return a pattern for decimals from 0 to `high`, a power of ten."""
-    most = _exponent(high)
-    return rf"(0|[1-9][0-9]{{0,{most - 1}}})({_FRACTION})?{_NEGATIVE_POWER}|{_just(most)}"
+def _text(bounds: Length) -> Schema:
+    pattern = _LINES if bounds.lines else _ONE_LINE
+    return given(type="string", maxLength=bounds.high, minLength=bounds.low or None, pattern=pattern)
 
 
-def _not_below(low: float, high: float) -> str:
-    """Return a pattern for decimals from `low` to `high`: a negative and a positive power of ten."""
-    least, most = -_exponent(low), _exponent(high)
-    powers = "|".join(map(str, range(1, least + 1)))
-    small = rf"0[.]0{{0,{least - 1}}}[1-9][0-9]{{0,39}}|[1-9]({_FRACTION})?E-({powers})"
-    return rf"[1-9][0-9]{{0,{most - 1}}}({_FRACTION})?|{_just(most)}|{small}"
-
-
-def _just(exponent: int) -> str:
-    return rf"10{{{exponent}}}([.]0{{1,40}})?"
-
-
-def _exponent(power: float) -> int:
-    """Return the exponent of a power of ten."""
-    return Decimal(repr(power)).adjusted()
-
-
-def _text_kind(bounds: Length) -> Kind:
-    schema: Schema = {"type": "string", "maxLength": bounds.high}
-    if bounds.low:
-        schema["minLength"] = bounds.low
-    schema["pattern"] = _LINES if bounds.lines else _ONE_LINE
-    return Kind(schema)
-
-
-def _bytes_kind() -> Kind:
-    schema = {"type": "string", "contentEncoding": "base64", "maxLength": -(-MAX_BLOB_BYTES // 3) * 4}
-    return Kind(schema)
-
-
-def _list_kind(item: Kind, limit: int) -> Kind:
-    schema = {"type": "array", "items": item.schema, "maxItems": limit}
-    return Kind(schema, item.parts)
-
-
-def _map_kind(name: Kind, item: Kind) -> Kind:
-    schema = {
-        "type": "object",
-        "propertyNames": name.schema,
-        "additionalProperties": item.schema,
-        "maxProperties": MAX_ITEMS,
-    }
-    return Kind(schema)
-
-
-def _part_kind(parts: tuple[type[Record], ...]) -> Kind:
-    references = [{"$ref": f"#/$defs/{part.__name__}"} for part in parts]
-    schema = references[0] if len(parts) == 1 else {"oneOf": references}
-    return Kind(schema, parts)
-
-
-def _union_kind(kinds: tuple[Any, ...]) -> Kind:
-    present = [kind for kind in kinds if type(kind) is not inspect.NoneType]
-    if len(present) > 1:
-        return _part_kind(tuple(kind.cls for kind in present))
-    schema, parts = _kind(present[0])
-    return Kind({"anyOf": [schema, {"type": "null"}]}, parts)
-
-
-_BUILDERS: dict[type[inspect.Type], Callable[[Any, dict[str, Any]], Kind]] = {
-    inspect.FloatType: lambda _, extra: Kind({"type": "number", **_limits(extra.get("range", ANY_FLOAT))}),
-    inspect.IntType: lambda _, extra: _int_kind(extra.get("range", ANY_INT)),
-    inspect.DecimalType: lambda _, extra: _decimal_kind(extra.get("range", ANY_DECIMAL)),
-    inspect.StrType: lambda _, extra: _text_kind(extra.get("length", ANY_NAME)),
-    inspect.BoolType: lambda _, __: Kind({"type": "boolean"}),
-    inspect.BytesType: lambda _, __: _bytes_kind(),
-    inspect.LiteralType: lambda kind, _: Kind({"enum": list(kind.values)}),
-    inspect.StructType: lambda kind, _: _part_kind((kind.cls,)),
-    inspect.UnionType: lambda kind, _: _union_kind(kind.types),
-    inspect.VarTupleType: lambda kind, extra: _list_kind(_kind(kind.item_type), extra.get("items", MAX_ITEMS)),
-    inspect.DictType: lambda kind, _: _map_kind(_kind(kind.key_type), _kind(kind.value_type)),
+_SCALARS: dict[type[inspect.Type], Callable[[Any, dict[str, Any]], Schema]] = {
+    inspect.FloatType: lambda _, extra: _number("number", extra.get("range", ANY_FLOAT)),
+    inspect.IntType: lambda _, extra: _number("integer", extra.get("range", ANY_INT)),
+    inspect.DecimalType: lambda _, extra: _decimal(extra.get("range", ANY_DECIMAL)),
+    inspect.StrType: lambda _, extra: _text(extra.get("length", ANY_NAME)),
+    inspect.BoolType: lambda _, __: {"type": "boolean"},
+    inspect.NoneType: lambda _, __: {"type": "null"},
+    inspect.BytesType: lambda _, __: given(type="string", contentEncoding="base64", maxLength=_MAX_BASE64_CHARS),
+    inspect.LiteralType: lambda kind, _: {"enum": list(kind.values)},
 }

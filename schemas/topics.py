@@ -46,19 +46,22 @@ Role = Literal[
 """Programs and people that write and read topics. Each role can have its own Kafka user."""
 READERS: tuple[Role, ...] = ("archiver", "operator", "viewer")
 """Roles that read every topic."""
+PARTITIONS = 8
+"""Number of partitions of every topic that is keyed by book and derived from the journal. A book has the same
+partition in all of them."""
 
 
 class Topic(msgspec.Struct, frozen=True, kw_only=True):
-    """A Kafka topic."""
+    """A Kafka topic. Most are keyed by book and kept forever."""
 
     name: str
     events: tuple[type[Event], ...]
     written_by: tuple[Role, ...]
     read_by: tuple[Role, ...] = ()
     """Roles that read this topic, besides those that read every topic."""
-    key: Literal["instrument", "book", "model", "notice"]
-    partitions: int
-    retention_days: int
+    key: Literal["instrument", "book", "model", "notice"] = "book"
+    partitions: int = PARTITIONS
+    retention_days: int = -1
     """Retention in days; -1 keeps records forever."""
     compacted: bool = False
     is_input: bool = False
@@ -84,9 +87,6 @@ _FILLS = Topic(
     ),
     written_by=("venue",),
     read_by=("sequencer", "venue"),
-    key="book",
-    partitions=8,
-    retention_days=-1,
     is_input=True,
 )
 """Real money. The paper executor has a topic of its own for the same events, so its user cannot affect a real book."""
@@ -97,7 +97,6 @@ TOPICS: tuple[Topic, ...] = (
         written_by=("prices",),
         read_by=("sequencer", "bars", "prices", "venue"),
         key="instrument",
-        partitions=8,
         retention_days=7,
         is_input=True,
     ),
@@ -107,7 +106,6 @@ TOPICS: tuple[Topic, ...] = (
         written_by=("prices", "bars"),
         read_by=("sequencer", "prices"),
         key="instrument",
-        partitions=8,
         retention_days=30,
         is_input=True,
     ),
@@ -162,7 +160,6 @@ TOPICS: tuple[Topic, ...] = (
         read_by=("sequencer", "gateway"),
         key="instrument",
         partitions=4,
-        retention_days=-1,
         is_input=True,
     ),
     _FILLS,
@@ -192,9 +189,7 @@ TOPICS: tuple[Topic, ...] = (
         ),
         written_by=("operator",),
         read_by=("sequencer", "venue"),
-        key="book",
         partitions=1,
-        retention_days=-1,
         is_input=True,
     ),
     Topic(
@@ -202,9 +197,6 @@ TOPICS: tuple[Topic, ...] = (
         events=(control.ClockTicked, control.BacklogFound),
         written_by=("sequencer",),
         read_by=("desk", "sequencer", "gateway", "executor", "venue", "alerts"),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="verdict-requests",
@@ -212,7 +204,6 @@ TOPICS: tuple[Topic, ...] = (
         written_by=("desk",),
         read_by=("gateway",),
         key="model",
-        partitions=8,
         retention_days=30,
     ),
     Topic(
@@ -220,9 +211,6 @@ TOPICS: tuple[Topic, ...] = (
         events=(verdicts.ModelCallStarted, verdicts.ModelCallEnded),
         written_by=("gateway",),
         read_by=("gateway",),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="signals",
@@ -233,7 +221,6 @@ TOPICS: tuple[Topic, ...] = (
             decisions.ConsensusReached,
             decisions.ConsensusFailed,
             decisions.QuestionScreened,
-            decisions.RegimeAssessed,
             decisions.PositionWanted,
             decisions.RuleFailed,
             predictions.PredictionExpired,
@@ -241,17 +228,11 @@ TOPICS: tuple[Topic, ...] = (
             rollout.ModelStageChanged,
         ),
         written_by=("desk",),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="proposals",
         events=(decisions.TradeProposed,),
         written_by=("desk",),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="risk-decisions",
@@ -271,18 +252,12 @@ TOPICS: tuple[Topic, ...] = (
         ),
         written_by=("desk",),
         read_by=("alerts",),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="orders",
         events=(execution.OrderRequested, execution.CancelRequested, execution.ReleaseRequested),
         written_by=("desk",),
         read_by=("executor", "venue"),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="portfolio",
@@ -295,9 +270,6 @@ TOPICS: tuple[Topic, ...] = (
         ),
         written_by=("desk",),
         read_by=("alerts",),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="books",
@@ -309,16 +281,12 @@ TOPICS: tuple[Topic, ...] = (
         ),
         written_by=("desk",),
         read_by=("sequencer", "desk", "gateway", "executor", "venue", "alerts"),
-        key="book",
-        partitions=8,
-        retention_days=-1,
     ),
     Topic(
         name="alerts",
         events=(operations.AlertRaised, operations.ProcessingFailed),
         written_by=("sequencer", "desk", "gateway"),
         read_by=("alerts",),
-        key="book",
         partitions=1,
         retention_days=365,
     ),
@@ -329,7 +297,6 @@ TOPICS: tuple[Topic, ...] = (
         read_by=("alerts",),
         key="notice",
         partitions=1,
-        retention_days=-1,
         compacted=True,
     ),
     Topic(
@@ -337,9 +304,6 @@ TOPICS: tuple[Topic, ...] = (
         events=(operations.StateSaved,),
         written_by=("desk",),
         read_by=("desk", "executor"),
-        key="book",
-        partitions=8,
-        retention_days=-1,
         compacted=True,
     ),
     Topic(
@@ -347,9 +311,6 @@ TOPICS: tuple[Topic, ...] = (
         events=(operations.AccountSaved,),
         written_by=("executor",),
         read_by=("executor",),
-        key="book",
-        partitions=8,
-        retention_days=-1,
         compacted=True,
     ),
     Topic(
@@ -357,7 +318,6 @@ TOPICS: tuple[Topic, ...] = (
         events=(operations.ExecutorReported,),
         written_by=("venue",),
         read_by=("venue", "alerts"),
-        key="book",
         partitions=1,
         retention_days=1,
     ),
@@ -366,9 +326,6 @@ TOPICS: tuple[Topic, ...] = (
         events=(operations.JournalProcessed,),
         written_by=("desk",),
         read_by=("sequencer", "desk", "executor", "venue", "alerts"),
-        key="book",
-        partitions=8,
-        retention_days=-1,
         compacted=True,
     ),
     Topic(
@@ -381,9 +338,6 @@ TOPICS: tuple[Topic, ...] = (
     ),
 )
 
-PARTITIONS = 8
-"""Number of partitions of every topic that is keyed by book and derived from the journal. A book has the same
-partition in all of them."""
 TOPICS_OF = {kind: tuple(each.name for each in TOPICS if kind in each.events) for t in TOPICS for kind in t.events}
 """The topics that may contain each event type. Only an executor's events have two."""
 TOPIC_OF: dict[type[Event], str] = {kind: names[0] for kind, names in TOPICS_OF.items()}

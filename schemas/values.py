@@ -1,14 +1,14 @@
 """Checks that a value matches the type and bounds of its field, including nested lists and records.
 
 The checks are generated once per record type from its field types, so no field can be forgotten. For a record that
-msgspec has decoded, only the rules that msgspec does not enforce are checked. `unbounded` decodes records that msgspec
+msgspec has decoded, only the bounds that msgspec does not enforce are checked. `unbounded` decodes records that msgspec
 refuses, so that a check can report the reason.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from decimal import Decimal
 from functools import cache, reduce
 from operator import or_
@@ -45,22 +45,36 @@ class Fault(NamedTuple):
 
 
 Test = Callable[[Any], Fault | None]
+Known = Literal["nothing", "types", "printable"]
+"""What need not be checked again. `types`: msgspec has decoded the record, so its types and most bounds are valid.
+`printable`: also, the decoded bytes were all printable ASCII characters."""
 
 
 @cache
-def record_test(kind: type[msgspec.Struct]) -> Test:
-    """Return the check for all fields of a record type."""
-    return _fields_test(_fields(kind))
+def record_test(kind: type[msgspec.Struct], known: Known = "nothing") -> Test:
+    """Return the check for the fields of a record type."""
+    left = (field for field in struct_of(kind).fields if known == "nothing" or _is_open(field.type, known))
+    tests = tuple((field.name, field.encode_name, field.default, _test_of(field.type)) for field in left)
+
+    def test(record: Record) -> Fault | None:
+        for name, written, default, field_test in tests:
+            value = getattr(record, name)
+            if value is not default and (fault := field_test(value)):  # most fields have their default, which is valid
+                return Fault(f"{written}{fault.path}", fault.reason)
+        return None
+
+    return test
 
 
-def read_tests(kind: type[Record], *, printable: bool) -> Iterator[Test]:
-    """Yield the check, if one is needed, for records that msgspec has decoded.
+@cache
+def struct_of(kind: type) -> inspect.StructType:
+    """Return msgspec's description of a record type."""
+    return cast("inspect.StructType", inspect.type_info(kind))
 
-    Their types and most bounds are already valid. With `printable`, so are all characters.
-    """
-    left = [field for field in _fields(kind) if _is_open(field.type, printable=printable)]
-    if left:
-        yield _fields_test(left)
+
+def annotated(kind: inspect.Type) -> tuple[inspect.Type, dict[str, Any]]:
+    """Return a field's type, and the bounds that `schemas.fields` has attached to it."""
+    return (kind.type, kind.extra or {}) if isinstance(kind, inspect.Metadata) else (kind, {})
 
 
 @cache
@@ -69,8 +83,7 @@ def unbounded(kind: type[Record]) -> type[Record]:
 
     It decodes records that break a bound, so that the check can name it.
     """
-    info = cast("inspect.StructType", inspect.type_info(kind))
-    hints = get_type_hints(kind, include_extras=True)
+    info, hints = struct_of(kind), get_type_hints(kind, include_extras=True)
     fields = [(field.name, _unbounded(hints[field.name]), _default(field)) for field in info.fields]
     lax = msgspec.defstruct(
         kind.__name__, fields, bases=(Record,), tag_field=info.tag_field, tag=info.tag, frozen=True, kw_only=True
@@ -97,44 +110,34 @@ def _unbounded(hint: Any) -> Any:  # noqa: ANN401 # any type hint
     return kind[bare] if kind in (tuple, dict) else reduce(or_, bare)
 
 
-def _fields(kind: type[msgspec.Struct]) -> tuple[inspect.Field, ...]:
-    return cast("inspect.StructType", inspect.type_info(kind)).fields
+def _is_open(field: inspect.Type, known: Known) -> bool:
+    """Return whether a value of this type can be invalid even though msgspec accepted it. Its floats are finite."""
+    kind, extra = annotated(field)
+    if "range" in extra and (extra["range"].or_zero or getattr(kind, "ge", None) is None):
+        return True
+    parts: Iterable[inspect.Type] = ()
+    match kind:
+        case inspect.DecimalType() | inspect.IntType(le=None) | inspect.AnyType():
+            return True
+        case _ if getattr(kind, "max_length", 0) is None:
+            return True
+        case inspect.StrType():
+            return known != "printable"
+        case inspect.StructType(fields=fields):
+            parts = (each.type for each in fields)
+        case inspect.UnionType():
+            parts = kind.types
+        case inspect.VarTupleType():
+            parts = (kind.item_type,)
+        case inspect.DictType():
+            parts = kind.key_type, kind.value_type
+    return any(_is_open(part, known) for part in parts)
 
 
-def _fields_test(fields: Iterable[inspect.Field]) -> Test:
-    tests = tuple((field.name, field.encode_name, field.default, _test_of(field.type)) for field in fields)
-
-    def test(record: Record) -> Fault | None:
-        for name, written, default, field_test in tests:
-            value = getattr(record, name)
-            if value is default:  # true for most fields; a default is always valid
-                continue
-            fault = field_test(value)
-            if fault is not None:
-                return Fault(f"{written}{fault.path}", fault.reason)
-        return None
-
-    return test
-
-
-def _is_open(kind: inspect.Type, *, printable: bool) -> bool:
-    """Return whether a value of this type can be invalid even though msgspec accepted it."""
-    if isinstance(kind, inspect.Metadata):
-        bounds = (kind.extra or {}).get("range")
-        untold = bounds is not None and (bounds.or_zero or getattr(kind.type, "ge", None) is None)
-        return untold or _is_open(kind.type, printable=printable)
-    return _OPEN[type(kind)](kind, printable)
-
-
-def _any_open(kinds: Iterable[inspect.Type], printable: bool) -> bool:  # noqa: FBT001 # as _OPEN requires
-    return any(_is_open(kind, printable=printable) for kind in kinds)
-
-
-def _test_of(kind: inspect.Type) -> Test:
+def _test_of(field: inspect.Type) -> Test:
     """Return the check for a field, given msgspec's description of its type."""
-    if isinstance(kind, inspect.Metadata):
-        return _BUILDERS[type(kind.type)](kind.type, kind.extra or {})
-    return _BUILDERS[type(kind)](kind, {})
+    kind, extra = annotated(field)
+    return _BUILDERS[type(kind)](kind, extra)
 
 
 def _number_test(exact: type[float], any_number: Range, bounds: Range) -> Test:
@@ -199,10 +202,6 @@ def _text_test(bounds: Length) -> Test:
     return test
 
 
-def _bool_fault(value: object) -> Fault | None:
-    return None if type(value) is bool else _wrong(value, "true or false")
-
-
 def _bytes_fault(value: object) -> Fault | None:
     if type(value) is not bytes:
         return _wrong(value, "bytes")
@@ -220,37 +219,21 @@ def _json_fault(value: object) -> Fault | None:
 
 
 def _word_test(words: tuple[str, ...]) -> Test:
-    def test(value: str) -> Fault | None:
-        return None if value in words else _wrong(value, f"one of {', '.join(words)}")
-
-    return test
+    return lambda value: None if value in words else _wrong(value, f"one of {', '.join(words)}")
 
 
-def _list_test(test_item: Test, limit: int) -> Test:
-    def test(value: tuple[object, ...]) -> Fault | None:
-        if type(value) is not tuple:
-            return _wrong(value, "a tuple")
+def _items_test(test_name: Test | None, test_item: Test, extra: dict[str, Any]) -> Test:
+    """Return the check for a map or, without `test_name`, for a tuple."""
+    limit = extra.get("items", MAX_ITEMS)
+
+    def test(value: Any) -> Fault | None:  # noqa: ANN401
+        if type(value) is not (dict if test_name else tuple):
+            return _wrong(value, "a map" if test_name else "a tuple")
         if len(value) > limit:
             return Fault("", f"{len(value):,} items is over the limit of {limit:,}")
-        for index, item in enumerate(value):
-            fault = test_item(item)
-            if fault is not None:
-                return Fault(f"[{index}]{fault.path}", fault.reason)
-        return None
-
-    return test
-
-
-def _map_test(test_name: Test, test_item: Test, limit: int) -> Test:
-    def test(value: dict[str, object]) -> Fault | None:
-        if type(value) is not dict:
-            return _wrong(value, "a map")
-        if len(value) > limit:
-            return Fault("", f"{len(value):,} items is over the limit of {limit:,}")
-        for name, item in value.items():
-            fault = test_name(name) or test_item(item)
-            if fault is not None:
-                return Fault(f".{name}{fault.path}", fault.reason)
+        for name, item in value.items() if test_name else enumerate(value):
+            if fault := (test_name and test_name(name)) or test_item(item):
+                return Fault(f".{name}{fault.path}" if test_name else f"[{name}]{fault.path}", fault.reason)
         return None
 
     return test
@@ -297,34 +280,13 @@ _BUILDERS: dict[type[inspect.Type], Callable[[Any, dict[str, Any]], Test]] = {
         extra.get("range", ANY_DECIMAL), may_be_short=extra.get("short", False)
     ),
     inspect.StrType: lambda _, extra: _text_test(extra.get("length", ANY_NAME)),
-    inspect.BoolType: lambda _, __: _bool_fault,
+    inspect.BoolType: lambda _, __: lambda value: None if type(value) is bool else _wrong(value, "true or false"),
     inspect.BytesType: lambda _, __: _bytes_fault,
     inspect.AnyType: lambda _, __: _json_fault,  # only in books
     inspect.LiteralType: lambda kind, _: _word_test(kind.values),
     inspect.StructType: lambda kind, _: _part_test((kind.cls,)),
     inspect.UnionType: lambda kind, _: _union_test(kind.types),
-    inspect.VarTupleType: lambda kind, extra: _list_test(_test_of(kind.item_type), extra.get("items", MAX_ITEMS)),
-    inspect.DictType: lambda kind, extra: _map_test(
-        _test_of(kind.key_type), _test_of(kind.value_type), extra.get("items", MAX_ITEMS)
-    ),
+    inspect.VarTupleType: lambda kind, extra: _items_test(None, _test_of(kind.item_type), extra),
+    inspect.DictType: lambda kind, extra: _items_test(_test_of(kind.key_type), _test_of(kind.value_type), extra),
 }
 """Functions that build the check for each kind of field. Events must not have fields of any other kind."""
-
-_OPEN: dict[type[inspect.Type], Callable[[Any, bool], bool]] = {
-    inspect.FloatType: lambda _, __: False,
-    inspect.IntType: lambda kind, _: kind.le is None,
-    inspect.DecimalType: lambda _, __: True,
-    inspect.StrType: lambda kind, printable: not printable or kind.max_length is None,
-    inspect.BoolType: lambda _, __: False,
-    inspect.BytesType: lambda kind, _: kind.max_length is None,
-    inspect.LiteralType: lambda _, __: False,
-    inspect.NoneType: lambda _, __: False,
-    inspect.StructType: lambda kind, printable: _any_open((field.type for field in kind.fields), printable),
-    inspect.UnionType: lambda kind, printable: _any_open(kind.types, printable),
-    inspect.VarTupleType: lambda kind, printable: kind.max_length is None or _any_open((kind.item_type,), printable),
-    inspect.DictType: lambda kind, printable: (
-        kind.max_length is None or _any_open((kind.key_type, kind.value_type), printable)
-    ),
-}
-"""Whether msgspec leaves something to check, by kind of field. It ensures that floats are finite, but cannot bound
-decimals."""

@@ -101,7 +101,7 @@ class Refusal(Record, frozen=True, kw_only=True):
 
 
 class TradeReport(Record, frozen=True, kw_only=True):
-    """One fill in the venue's ledger."""
+    """One fill in the venue's records."""
 
     id: str
     """Stable, and unique within the instrument."""
@@ -120,7 +120,7 @@ class TradeReport(Record, frozen=True, kw_only=True):
 
 
 class FundingReport(Record, frozen=True, kw_only=True):
-    """A funding payment in the venue's ledger, in the quote currency. Positive if the account paid."""
+    """A funding payment in the venue's records, in the quote currency. Positive if the account paid."""
 
     id: str
     instrument: str

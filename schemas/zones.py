@@ -38,6 +38,19 @@ def to_utc(zone: str, local_s: int) -> int:
     return int(datetime.fromtimestamp(local_s, zone_of("UTC")).replace(tzinfo=zone_of(zone)).timestamp())
 
 
+def unix_time(text: str) -> int | None:
+    """Return a UTC date or time, such as `2024-03-15` or `2024-03-15T13:30:00Z`, in s; None if there is no such day."""
+    try:
+        return int(datetime.fromisoformat(text).replace(tzinfo=zone_of("UTC")).timestamp())
+    except ValueError:
+        return None
+
+
+def day_of(date: str) -> int:
+    """Return a valid date, such as `2024-03-15`, in days since 1970."""
+    return (unix_time(date) or 0) // DAY_S
+
+
 @cache
 def transitions(zone: str) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Return the Unix times from 0 on at which a zone's offset from UTC changes, and the offsets from then on, in s."""

@@ -6,10 +6,9 @@ from collections.abc import Iterator
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.instrument import day_of
 from quorum.schemas.book.risk import WEEKDAYS, TradingHours
 from quorum.schemas.fields import LATEST_NS
-from quorum.schemas.zones import DAY_S, HOUR_S, to_utc
+from quorum.schemas.zones import DAY_S, HOUR_S, day_of, to_utc
 
 THURSDAY = 3
 """Weekday of 1970-01-01."""
@@ -28,7 +27,7 @@ class Calendar:
         self._spans = sorted((start if start < end else start - DAY_S, end) for start, end in spans)
         self._holidays = frozenset(map(day_of, hours.holidays))
         self._early = {day_of(date): _seconds(time) for date, time in hours.early_closes.items()}
-        self._offsets = sorted((day_of(date) or 0, round(h * HOUR_S)) for date, h in hours.utc_offsets.items())
+        self._offsets = sorted((day_of(date), round(h * HOUR_S)) for date, h in hours.utc_offsets.items())
 
     def closes_at(self, now: int) -> int:
         """Return when the venue closes, or 0 if it is closed. Sessions that touch count as one."""

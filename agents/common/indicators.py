@@ -18,6 +18,8 @@ from quorum.schemas.base import NS_PER_S
 
 ANCHOR_BARS = 30
 """Window, in bars, of the price move that texts are checked against. The anchor is 30 to 60 bars old."""
+REGIME_BARS = 1000
+"""Number of bars over which the usual variance is averaged."""
 
 
 @inlined
@@ -72,7 +74,7 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
     move = change / c.close
     decay = settings.decay if c.bars > 1.0 else 0.0
     is_new_window = int(c.bars) % ANCHOR_BARS == 0
-    usual = c.usual_variance + (move * move - c.usual_variance) / min(settings.regime_bars, c.bars)
+    usual = c.usual_variance + (move * move - c.usual_variance) / min(REGIME_BARS, c.bars)
     return Closed(
         c.bars + 1.0,
         close,

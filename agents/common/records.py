@@ -33,7 +33,7 @@ HIGHEST, DAY_START = range(2)
     PEAK,
     ANCHOR,  # close at the start of the current window of bars
     ANCHOR_BEFORE,  # close at the start of the previous window
-    USUAL_VARIANCE,  # over `features.regime_bars` closed bars
+    USUAL_VARIANCE,  # over REGIME_BARS closed bars
     FORMING,  # the first of the columns of Forming
 ) = range(16)
 COLUMNS = FORMING + len(Forming._fields)
@@ -83,7 +83,6 @@ class Settings(NamedTuple):
     atr_bars: float
     decay: float
     bar_s: float
-    regime_bars: float
 
 
 class Limits(NamedTuple):
@@ -97,7 +96,7 @@ class Limits(NamedTuple):
 @inlined
 def settings_of(settings: Floats) -> Settings:
     """Read the settings of the indicators."""
-    return Settings(settings[0], settings[1], settings[2], settings[3], settings[4], settings[5], settings[6])
+    return Settings(settings[0], settings[1], settings[2], settings[3], settings[4], settings[5])
 
 
 @inlined

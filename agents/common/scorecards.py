@@ -1,4 +1,4 @@
-"""Sums outcomes by period, model, instrument, timeframe and regime."""
+"""Sums outcomes by week, model, instrument, timeframe and regime."""
 
 from __future__ import annotations
 
@@ -50,11 +50,11 @@ class Scorecards(msgspec.Struct):
     due: int = NEVER
     """Earliest end of their periods."""
 
-    def add(self, outcome: OutcomeMeasured, period_ns: int) -> None:
-        """Count an outcome in the period in which it was measured, unless it lacks the details."""
+    def add(self, outcome: OutcomeMeasured) -> None:
+        """Count an outcome in the week in which it was measured, unless it lacks the details."""
         if outcome.timeframe is None or outcome.regime is None:
             return
-        until = outcome.observed_at + (FIRST_MONDAY_NS - outcome.observed_at) % period_ns
+        until = outcome.observed_at + (FIRST_MONDAY_NS - outcome.observed_at) % (7 * NS_PER_DAY)
         cell = until, outcome.model, outcome.instrument, outcome.timeframe, outcome.regime
         tally = self.tallies.get(cell)
         if tally is None:

@@ -31,7 +31,7 @@ def _narrow(bar: Bar, last: _Range = _Range(), top: float = nan, bottom: float =
 
 @formula
 def trading_range(period: int = 20, max_atr: float = 3.0) -> Any:
-    """A box around `period` quiet bars, until a close leaves it: `active`, `top`, `bottom`, `breakout`."""
+    """A narrow box around `period` bars, until a close leaves it: `active`, `top`, `bottom`, `breakout`."""
     return _range(_candidate(period, max_atr))
 
 

@@ -12,7 +12,7 @@ from quorum.agents.series.define import Bar, across, checked_period, close, form
 
 
 def _covariance(xs: Sequence[float], ys: Sequence[float]) -> float:
-    """Return the covariance in two passes. Running sums of squares lose digits when prices are high and quiet."""
+    """Return the covariance in two passes. Running sums of squares lose digits when prices are high and calm."""
     x_mean, y_mean, products = mean_of(xs), mean_of(ys), 0.0
     for i in range(len(xs)):
         products += (xs[i] - x_mean) * (ys[i] - y_mean)

@@ -113,7 +113,6 @@ def _settings(settings: FeatureSettings) -> Floats:
             atr_bars=settings.atr,
             decay=settings.volatility_decay,
             bar_s=settings.bar_s,
-            regime_bars=settings.regime_bars,
         ),
         np.float64,
     )

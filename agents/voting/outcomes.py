@@ -108,7 +108,7 @@ def _measure(voting: Voting, cause: ClockTicked, prediction: Prediction) -> Outc
         regime=prediction.regime,
     )
     measured = voting.derive(draft, cause)
-    voting.state.outcomes.scorecards.add(measured, voting.book.outcomes.scorecard_days * NS_PER_DAY)
+    voting.state.outcomes.scorecards.add(measured)
     return measured
 
 

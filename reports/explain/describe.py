@@ -198,7 +198,6 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"{e.model} has {accuracy_of(e.performance)} in {e.performance.outcomes:,} outcomes"
     ),
     rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
-    decisions.RegimeAssessed: lambda e: f"The market in {e.instrument} turned {e.regime}",
     decisions.PositionWanted: _wanted,
     decisions.TradeProposed: _proposal,
     decisions.TradeApproved: _approval,

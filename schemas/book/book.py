@@ -26,7 +26,6 @@ from quorum.schemas.book.settings import (
     MANY,
     AverageRanges,
     Capital,
-    Chars,
     Costs,
     Count,
     Delay,
@@ -38,14 +37,11 @@ from quorum.schemas.book.settings import (
     Minutes,
     MinutesOrNone,
     Names,
-    PartOfVolume,
     Percent,
     PercentOfAll,
-    RuleSetting,
     Seconds,
     Section,
     Share,
-    Texts,
     Weight,
     bounded,
     within,
@@ -75,15 +71,6 @@ class FeatureSettings(Section, frozen=True, kw_only=True):
     """Period of the average true range (ATR), in bars. Stops and targets are measured in ATRs."""
     volatility_decay: Share = 0.94
     """Decay factor per bar of the exponentially weighted variance of returns."""
-    regime_bars: Count = 1000
-    """Number of bars over which the usual volatility is averaged. A market with 1.5 times as much is turbulent."""
-
-
-class OutcomeSettings(Section, frozen=True, kw_only=True):
-    """What is measured about predictions. It changes no decision."""
-
-    scorecard_days: Annotated[int, within(1, 366)] = 7
-    """Period that a scorecard covers, in days."""
 
 
 class TextSettings(Section, frozen=True, kw_only=True):
@@ -98,9 +85,9 @@ class TextSettings(Section, frozen=True, kw_only=True):
     """Maximum age of a text when it is first observed, in seconds. Older texts are dropped as stale."""
     window_min: Minutes = 60
     """How long a text appears in questions, in minutes."""
-    max_texts: Texts = 8
+    max_texts: Annotated[int, within(0, 64)] = 8
     """Maximum number of texts in a question; the newest are used."""
-    max_chars: Chars = 400
+    max_chars: Annotated[int, within(40, 4_000)] = 400
     """Maximum length of each text in a question, in characters."""
     crash_move_pct: Percent = 0.5
     """Price move, in percent, that confirms a text's claim of a crash or surge. The text is flagged if prices moved
@@ -212,7 +199,7 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     rule: Literal["ema_cross", "none"] | Code = "ema_cross"
     """The rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the vote alone
     decides."""
-    settings: dict[str, RuleSetting] = msgspec.field(default={}, name="with")
+    settings: dict[str, Annotated[float, within(-1e15, 1e15)]] = msgspec.field(default={}, name="with")
     """Values for the parameters of the rule (`buy`) and of its indicators (`strength.period`)."""
     override_confidence: Share = 0.8
     """Confidence from which a vote acts without waiting for the rule, in mode `override`."""
@@ -238,7 +225,7 @@ class VenueSettings(Section, frozen=True, kw_only=True):
     latency_ms: Delay = 100
     """Delay of an order on its way to the venue, and again of the fill on its way back, in milliseconds. With 0, a
     decision at a bar's close fills at the next open."""
-    max_volume_pct: PartOfVolume | None = 10.0
+    max_volume_pct: Annotated[float, within(0.0001, 100)] | None = 10.0
     """Most that the book can fill, in percent of a bar's or trade's volume. Null fills every order completely."""
     stop_overrun_pct: PercentOfAll = 50.0
     """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price."""
@@ -274,7 +261,6 @@ class Book(Section, frozen=True, kw_only=True):
     analysts: AnalystSettings = AnalystSettings()
     consensus: ConsensusSettings = ConsensusSettings()
     rollout: RolloutSettings = RolloutSettings()
-    outcomes: OutcomeSettings = OutcomeSettings()
     strategy: StrategySettings = StrategySettings()
     exits: ExitSettings = ExitSettings()
     risk: RiskSettings = RiskSettings()

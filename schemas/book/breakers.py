@@ -93,28 +93,28 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """How a breaker resets instead of its default, by breaker. `operator` waits for a person, `day_end` for midnight
     UTC, and `cooldown` for `cooldown_min`."""
 
-    def limit(self, rule: Breaker) -> float | None:
+    def limit(self, breaker: Breaker) -> float | None:
         """Return a breaker's limit; None if it is off or has none."""
-        return getattr(self, BREAKERS[rule].setting) if rule in BREAKERS else None
+        return getattr(self, BREAKERS[breaker].setting) if breaker in BREAKERS else None
 
-    def uses(self, rules: Iterable[Breaker]) -> bool:
+    def uses(self, breakers: Iterable[Breaker]) -> bool:
         """Return whether any of these breakers is on."""
-        return any(map(self.limit, rules))
+        return any(map(self.limit, breakers))
 
-    def action(self, rule: Breaker) -> BreakerAction:
+    def action(self, breaker: Breaker) -> BreakerAction:
         """Return what a breaker does while it is open."""
-        return self.actions.get(rule, BREAKERS[rule].action) if rule in BREAKERS else "stop"
+        return self.actions.get(breaker, BREAKERS[breaker].action) if breaker in BREAKERS else "stop"
 
-    def reset(self, rule: Breaker) -> Reset | None:
+    def reset(self, breaker: Breaker) -> Reset | None:
         """Return how a breaker resets; None if it is not in the table."""
-        return self.resets.get(rule, BREAKERS[rule].reset) if rule in BREAKERS else None
+        return self.resets.get(breaker, BREAKERS[breaker].reset) if breaker in BREAKERS else None
 
     def contradictions(self) -> Iterator[tuple[str, str]]:
         """Yield each action and reset that could have no effect: the field, and what is wrong with it."""
-        settings: dict[str, str] = {rule: row.setting for rule, row in BREAKERS.items()}
+        settings: dict[str, str] = {breaker: row.setting for breaker, row in BREAKERS.items()}
         for field, chosen in (("actions", self.actions), ("resets", self.resets)):
-            for rule in chosen:
-                if rule not in settings:
-                    yield f"breakers.{field}.{rule}", f"is no breaker that can be set; use one of {', '.join(settings)}"
-                elif getattr(self, settings[rule]) is None:
-                    yield f"breakers.{field}.{rule}", f"that breaker is off; set {settings[rule]} or remove this"
+            for name in chosen:
+                if name not in settings:
+                    yield f"breakers.{field}.{name}", f"is no breaker that can be set; use one of {', '.join(settings)}"
+                elif getattr(self, settings[name]) is None:
+                    yield f"breakers.{field}.{name}", f"that breaker is off; set {settings[name]} or remove this"

@@ -10,7 +10,8 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.book.settings import Amount, Minutes, Multiplier, Section, Step, within
+from quorum.schemas.book.settings import Amount, Minutes, Section, Step, within
+from quorum.schemas.zones import unix_time
 
 
 class Instrument(Section, frozen=True, kw_only=True):
@@ -24,7 +25,7 @@ class Instrument(Section, frozen=True, kw_only=True):
     """Price step, in the quote currency."""
     min_notional: Amount = Decimal(10)
     """Smallest order, in the book's currency."""
-    multiplier: Multiplier = Decimal(1)
+    multiplier: Annotated[Decimal, within(1e-9, 1e9)] = Decimal(1)
     """Value of one unit of quantity per unit of price: 1 for spot, 50 for an ES future."""
     shortable: bool = True
     """Allow short positions. With false, the book is long or flat."""
@@ -51,11 +52,7 @@ class Instrument(Section, frozen=True, kw_only=True):
     @property
     def expires_at(self) -> int:
         """The expiry in ns; 0 if there is none, or no such time."""
-        days = day_of(self.expiry[:10]) if self.expiry else None
-        if days is None:
-            return 0
-        hour, minute, second = map(int, self.expiry[11:19].split(":"))
-        return (((days * 24 + hour) * 60 + minute) * 60 + second) * NS_PER_S
+        return (unix_time(self.expiry) or 0) * NS_PER_S if self.expiry else 0
 
     @property
     def closes_at(self) -> int:
@@ -65,15 +62,6 @@ class Instrument(Section, frozen=True, kw_only=True):
     def is_among(self, names: Container[str]) -> bool:
         """Return whether `names` has the instrument's id, or its symbol without the venue."""
         return self.id in names or self.id.partition("@")[0] in names
-
-
-def day_of(date: str) -> int | None:
-    """Return a date before 2100, such as `2024-03-15`, in days since 1970; None if there is no such day."""
-    year, month, day = map(int, date.split("-"))
-    months = (31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
-    if not (1 <= month <= len(months) and 1 <= day <= months[month - 1]):
-        return None
-    return sum(months[: month - 1], start=(year - 1970) * 365 + (year - 1969) // 4) + day - 1
 
 
 def implied_by(instrument: str) -> dict[str, str]:

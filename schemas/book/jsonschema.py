@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import cast
 
 import msgspec
 from msgspec import inspect
@@ -19,8 +18,9 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import DEFAULTS
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.fields import Range
-from quorum.schemas.jsonschema import Docs, Schema, field_doc
+from quorum.schemas.jsonschema import Docs, Schema, field_doc, given, object_schema
 from quorum.schemas.prompts import Prompt
+from quorum.schemas.values import struct_of
 
 _TEXT: Schema = {"type": "string"}
 _FILES: dict[type, Schema] = {
@@ -88,7 +88,7 @@ def _joined(path: str, name: str) -> str:
 
 
 def _section(record: type, path: str, docs: Docs) -> Schema:
-    fields = cast("inspect.StructType", inspect.type_info(record)).fields
+    fields = struct_of(record).fields
     properties = {}
     for field in fields:
         place = _joined(path, field.encode_name)
@@ -99,13 +99,7 @@ def _section(record: type, path: str, docs: Docs) -> Schema:
         if not field.required and not isinstance(default, msgspec.Struct):
             setting.setdefault("default", msgspec.json.decode(_DECIMALS_AS_NUMBERS.encode(default)))
         properties[field.encode_name] = setting
-    return {
-        "description": docs[record.__name__],
-        "type": "object",
-        "properties": properties,
-        "required": [field.encode_name for field in fields if field.required],
-        "additionalProperties": False,
-    }
+    return object_schema(docs[record.__name__], properties, [field.encode_name for field in fields if field.required])
 
 
 def _value(kind: inspect.Type, path: str, docs: Docs) -> Schema:
@@ -122,10 +116,10 @@ def _type(kind: inspect.Type, path: str, docs: Docs) -> Schema:
         case inspect.StructType(cls=record):
             return _FILES.get(record) or _section(record, path, docs)
         case inspect.VarTupleType(item_type=item, min_length=fewest, max_length=most):
-            return _given(type="array", items=_value(item, f"{path}.*", docs), minItems=fewest, maxItems=most)
+            return given(type="array", items=_value(item, f"{path}.*", docs), minItems=fewest, maxItems=most)
         case inspect.DictType(key_type=key, value_type=item, max_length=most):
             names, values = _plain(key), _value(item, f"{path}.*", docs)
-            return _given(type="object", propertyNames=names, additionalProperties=values, maxProperties=most)
+            return given(type="object", propertyNames=names, additionalProperties=values, maxProperties=most)
     return _plain(kind)
 
 
@@ -135,7 +129,7 @@ def _plain(kind: inspect.Type) -> Schema:
             return {"enum": list(values)}
         case inspect.StrType(pattern=pattern, min_length=fewest, max_length=most):
             portable = None if r"\w" in (pattern or "") else pattern  # in an editor, \w matches only ASCII
-            return _given(type="string", pattern=portable, minLength=fewest, maxLength=most)
+            return given(type="string", pattern=portable, minLength=fewest, maxLength=most)
     return _SCALARS[type(kind)]
 
 
@@ -148,7 +142,3 @@ def _or_null(schema: Schema) -> Schema:
         return schema | {"enum": [*schema["enum"], None]}
     types = schema["type"]
     return schema | {"type": [*([types] if isinstance(types, str) else types), "null"]}
-
-
-def _given(**keywords: object) -> Schema:
-    return {name: value for name, value in keywords.items() if value is not None}

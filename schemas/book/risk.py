@@ -8,7 +8,6 @@ from typing import Annotated, Literal, get_args, get_type_hints
 from msgspec import Meta
 
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.instrument import day_of
 from quorum.schemas.book.settings import (
     MANY,
     Count,
@@ -23,7 +22,7 @@ from quorum.schemas.book.settings import (
     Weight,
     within,
 )
-from quorum.schemas.zones import zone_of
+from quorum.schemas.zones import unix_time, zone_of
 
 Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
@@ -52,7 +51,7 @@ class TradingHours(Section, frozen=True, kw_only=True):
         """Refuse a zone, a date or a time that the calendar could not read."""
         zone_of(self.zone)
         for date in (*self.holidays, *self.early_closes, *self.utc_offsets):
-            if not re.fullmatch(r"(19|20)\d\d-\d\d-\d\d", date) or day_of(date) is None:
+            if not re.fullmatch(r"(19|20)\d\d-\d\d-\d\d", date) or unix_time(date) is None:
                 raise ValueError(f"there is no date {date[:20]!r}; write it like 2024-12-25")
         for session in self.sessions:
             if not re.fullmatch(f"{_TIME}-({_TIME}|24:00)", session):

@@ -36,8 +36,6 @@ Share = Annotated[float, within(_LEAST, 1, or_zero=True)]
 Percent = Annotated[float, within(0.0001, 10_000_000)]
 """Percentage of equity or of a price. People write a million to turn a limit off."""
 PercentOfAll = Annotated[float, within(_LEAST, 100, or_zero=True)]
-PartOfVolume = Annotated[float, within(0.0001, 100)]
-Temperature = Annotated[float, within(0.0001, 2, or_zero=True)]
 Weight = Annotated[float, within(_LEAST, 1_000_000, or_zero=True)]
 AverageRanges = Annotated[float, within(0.001, 10_000)]
 """Distance of a stop or target, in ATRs."""
@@ -47,13 +45,8 @@ Costs = Annotated[float, within(_LEAST, 1_000, or_zero=True)]
 """In basis points; at most a tenth of the traded value."""
 MakerFee = Annotated[float, within(-10, 1_000)]
 """In basis points; negative if the venue pays for resting orders."""
-RuleSetting = Annotated[float, within(-1e15, 1e15)]
 
-Texts = Annotated[int, within(0, 64)]
-Chars = Annotated[int, within(40, 4_000)]
 Likeness = Annotated[int, within(0, 100)]
-Calls = Annotated[int, within(1, 256)]
-Tokens = Annotated[int, within(64, 16_384)]
 Count = Annotated[int, within(1, 1_000_000_000)]
 """Number of bars, orders or trades, or a version, which may be a date."""
 Seconds = Annotated[int, within(1, _LONGEST_DAYS * _DAY_S)]
@@ -72,7 +65,6 @@ Step = Annotated[Decimal, within(1e-18, 1e9)]
 Quantity = Annotated[Decimal, within(1e-18, 1e15)]
 Holding = Annotated[Decimal, within(-1e15, 1e15)]
 """A quantity; negative if short."""
-Multiplier = Annotated[Decimal, within(1e-9, 1e9)]
 Capital = Annotated[Decimal, within(_LEAST, 1e15)]
 Amount = Annotated[Decimal, within(0, 1e12)]
 """An amount of money; may be zero."""

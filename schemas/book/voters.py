@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Annotated, Any, Literal, get_args
 
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.settings import Amount, Calls, Count, Delay, Section, Temperature, Tokens, within
+from quorum.schemas.book.settings import Amount, Count, Delay, Section, within
 from quorum.schemas.book.weights import Weights
 
 FIRST_REPLY_TOKENS, MOST_REPLY_TOKENS = 1024, 16_384
@@ -40,10 +40,10 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     """Simulated latency of an offline voter in a replay, in milliseconds. Recorded answers keep their own latency."""
     model_id: str = ""
     """The provider's name for the model."""
-    temperature: Temperature | None = None
+    temperature: Annotated[float, within(0.0001, 2, or_zero=True)] | None = None
     """Sampling temperature; 0 gives the most repeatable answers. Null sends none, because many models do not accept
     it."""
-    max_reply_tokens: Tokens | None = None
+    max_reply_tokens: Annotated[int, within(64, 16_384)] | None = None
     """Maximum length of a reply, in tokens, thinking included. Null allows 1,024 tokens, and 16,384 once a hosted
     model has used those up by thinking."""
     reasoning_effort: Literal["none", "minimal", "low", "medium", "high", "xhigh", "max"] | None = None
@@ -67,7 +67,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     """Price of a million prompt tokens, in USD; null uses the built-in price table."""
     usd_per_million_reply_tokens: Amount | None = None
     """Price of a million reply tokens, in USD; null uses the built-in price table."""
-    max_concurrent: Calls = 16
+    max_concurrent: Annotated[int, within(1, 256)] = 16
     """Maximum number of calls to a hosted model that are in flight at once."""
     max_calls_per_min: Count | None = None
     """Maximum number of calls per minute; null is no limit."""

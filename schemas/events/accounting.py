@@ -77,7 +77,7 @@ class OutcomeMeasured(Event, frozen=True, kw_only=True):
 
 
 class PredictionsScored(Event, frozen=True, kw_only=True):
-    """One period's outcomes of a model, for one instrument, timeframe and regime. Returns are before costs."""
+    """One week's outcomes of a model, for one instrument, timeframe and regime. Returns are before costs."""
 
     instrument: Name
     model: Name

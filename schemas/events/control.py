@@ -1,4 +1,4 @@
-"""Operator commands, rule changes and the passing of time."""
+"""Operator commands, changes of limits and the passing of time."""
 
 from __future__ import annotations
 

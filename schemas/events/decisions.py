@@ -21,12 +21,10 @@ from quorum.schemas.fields import (
     Label,
     Level,
     Name,
-    NonNegativeFloat,
     Note,
     Notional,
     PositiveInt,
     Price,
-    Regime,
     Score,
     Share,
     Time,
@@ -159,14 +157,6 @@ class QuestionScreened(Event, frozen=True, kw_only=True):
     """Confidence of its HOLD; 0 if it abstained."""
     spared: Annotated[tuple[Name, ...], FEW]
     """Models that were not asked."""
-
-
-class RegimeAssessed(Event, frozen=True, kw_only=True):
-    """The market regime of an instrument changed. No agent emits it: outcomes carry their regime themselves."""
-
-    instrument: Name
-    regime: Regime
-    volatility: NonNegativeFloat
 
 
 class PositionWanted(Event, frozen=True, kw_only=True):

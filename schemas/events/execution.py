@@ -12,6 +12,7 @@ import msgspec
 
 from quorum.schemas.base import Event
 from quorum.schemas.fields import (
+    MIN_SIZE,
     DecimalChange,
     DecimalLevel,
     DecimalPrice,
@@ -78,6 +79,16 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     def purpose(self) -> str:
         """The kind of exit, or else the role, in words."""
         return (self.exit_kind or self.role).replace("_", " ")
+
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse an order that lacks what its type needs."""
+        if self.order_type == "limit" and self.limit_price is None:
+            return "limit_price", "is missing on a limit order"
+        if self.trigger_distance is not None and not self.protects:
+            return "protects", "must name the entry that trigger_distance counts from"
+        if self.order_type in ("stop", "take_profit") and self.trigger_price is None and self.trigger_distance is None:
+            return "trigger_price", f"is missing on a {self.order_type} order"
+        return None
 
 
 class CancelRequested(Event, frozen=True, kw_only=True):
@@ -158,7 +169,7 @@ class PositionAdjusted(Event, frozen=True, kw_only=True):
 
     A fee in the traded coin takes two events. `OrderFilled` has the full quantity, and as its `fee` the coins charged
     times its price, unrounded. This event follows with minus those coins at the same price, which returns that amount
-    to cash. After buying 2 at 100 for a fee of 0.002 coins, the book holds 1.998, has spent 200, and has 0.2 in fees.
+    to cash. After buying 2 at 100 for a fee of 0.002 coins, the book holds 1.998, has paid 200, and has 0.2 in fees.
 
     Dust, a remainder too small to sell, is written off at price 0: cash stays the same and its cost is a realized loss.
     The coins remain at the venue but are no longer the book's. Write this before the event that ends the order, or the
@@ -171,6 +182,11 @@ class PositionAdjusted(Event, frozen=True, kw_only=True):
     reason: Literal["fee", "dust", "write_off"]
     order: Label = ""
     """The order whose fill cost the fee or left the dust. A rule learns from it that its stop closed the position."""
+
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse a quantity that no order could close."""
+        is_too_small = self.quantity and abs(float(self.quantity)) < MIN_SIZE
+        return ("quantity", f"{self.quantity} is less than any order could close") if is_too_small else None
 
 
 Booking = OrderFilled | FundingPaid | PositionAdjusted

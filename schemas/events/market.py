@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.fields import FundingRate, PositiveInt, Price, Size, SizeOrZero
 
 
@@ -32,6 +32,10 @@ class QuoteTicked(Event, frozen=True, kw_only=True):
     bid_size: SizeOrZero
     ask_size: SizeOrZero
 
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse a crossed quote."""
+        return ("bid", f"crossed quote: bid {self.bid} is above ask {self.ask}") if self.bid > self.ask else None
+
 
 class BarClosed(Event, frozen=True, kw_only=True):
     """An OHLCV bar closed. `occurred_at` is the end of the bar."""
@@ -44,6 +48,17 @@ class BarClosed(Event, frozen=True, kw_only=True):
     """Volume traded, in base units."""
     interval_ns: PositiveInt
     """Length of the bar; a whole number of seconds."""
+
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse prices outside the bar's range, and a length with a fraction of a second."""
+        if self.high < self.low:
+            return "high", f"high {self.high} is below low {self.low}"
+        for field, price in (("open", self.open), ("close", self.close)):
+            if not self.low <= price <= self.high:
+                return field, f"{field} {price} lies outside low to high"
+        if self.interval_ns % NS_PER_S:
+            return "interval_ns", f"{self.interval_ns} ns is not a whole number of seconds"
+        return None
 
 
 class FundingSettled(Event, frozen=True, kw_only=True):

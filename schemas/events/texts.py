@@ -18,6 +18,10 @@ class TweetPosted(Event, frozen=True, kw_only=True):
     is_retweet: bool = False
     url: Note = ""
 
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse a blank text."""
+        return None if self.text.strip() else ("text", "is empty")
+
 
 class NewsPublished(Event, frozen=True, kw_only=True):
     """An article or a headline."""
@@ -26,6 +30,10 @@ class NewsPublished(Event, frozen=True, kw_only=True):
     title: Note
     text: Text = ""
     url: Note = ""
+
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse a blank title."""
+        return None if self.title.strip() else ("title", "is empty")
 
 
 class SentimentMeasured(Event, frozen=True, kw_only=True):

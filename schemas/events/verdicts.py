@@ -11,6 +11,7 @@ from quorum.schemas.base import Event, Record
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.fields import (
     FEW,
+    MAX_PROMPT_BYTES,
     Amount,
     Count,
     Label,
@@ -109,6 +110,12 @@ class VerdictRequested(Event, frozen=True, kw_only=True):
     trigger: Literal["cadence", "news"]
     shadow: bool = False
     """The answer is measured, but not counted in the vote."""
+
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse a prompt that would not fit into a record."""
+        if (size := len(msgspec.json.encode(self.prompt))) > MAX_PROMPT_BYTES:
+            return "prompt", f"{size:,} bytes is over the limit of {MAX_PROMPT_BYTES:,}"
+        return None
 
 
 class VerdictGiven(Event, frozen=True, kw_only=True):

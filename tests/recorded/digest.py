@@ -20,7 +20,6 @@ from tests.simulation.hostile import START
 RECORD = Path(__file__).with_name("digests")
 UNTRACED_SETTINGS = (
     "analysts.prompt_version",
-    "features.regime_bars",
     "risk.confidence_threshold",
     "risk.log_checks",
     "text.compare_facts",

@@ -9,7 +9,7 @@ import pytest
 from quorum.connectors.query.database import run_database
 from quorum.reports.measures.scorecard import scorecard
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.book import FeatureSettings, OutcomeSettings
+from quorum.schemas.book.book import FeatureSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.storage.log import MemoryLog
 from quorum.storage.rundir import RunDir
@@ -18,13 +18,9 @@ from tests.replay.market import IDS, START, engine_of
 from tests.replay.recording import record, replayed
 from tests.replay.test_questions import asking, quiet
 
-BOOK = asking(
-    instruments=2,
-    features=FeatureSettings(ema_fast=5, ema_slow=12, regime_bars=1000),
-    outcomes=OutcomeSettings(scorecard_days=1),
-)
+BOOK = asking(instruments=2, features=FeatureSettings(ema_fast=5, ema_slow=12))
 MARKET = quiet(1, 600, 2)
-MARKET.number += NS_PER_DAY - 450 * NS_PER_MIN
+MARKET.number += 7 * NS_PER_DAY - 450 * NS_PER_MIN
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +39,7 @@ def test_excursions_equal_a_naive_recomputation(run: Path) -> None:
 
 @pytest.mark.slow
 def test_the_published_scorecards_equal_the_table_and_sql(run: Path) -> None:
-    midnight, by = START + NS_PER_DAY, ("instrument", "timeframe", "regime")
+    midnight, by = START + 7 * NS_PER_DAY, ("instrument", "timeframe", "regime")
     outcomes = [each for each in RunDir(run).events("portfolio", OutcomeMeasured) if each.observed_at <= midnight]
     rows = {(row.model, *row.group.values()): row for row in scorecard(outcomes, by)}
     cards = list(RunDir(run).events("portfolio", PredictionsScored))

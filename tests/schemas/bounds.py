@@ -77,7 +77,7 @@ NUMBERS = {
         VerdictFailed.prompt_tokens VerdictFailed.reply_tokens ModelCallEnded.prompt_tokens ModelCallEnded.reply_tokens
         ModelCallEnded.latency_ms OutcomeMeasured.best_pct
         PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
-        ConsensusReached.agree ConsensusReached.of RegimeAssessed.volatility PricePart.atr PricePart.volatility
+        ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
         InstructionPart.sample
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
         JournalProcessed.bars_needed SoftwareChanged.part""",
